@@ -46,6 +46,8 @@ struct AgentSummary {
     /// `None` for an agent of an earlier release.
     catalog_state: Option<String>,
     cut_off: bool,
+    #[serde(skip)]
+    unconfirmed_writers: Vec<String>,
     name_held_by: Option<String>,
     key: Option<String>,
     /// Without those that have left.
@@ -78,6 +80,8 @@ impl AgentSummary {
             catching_up: status.catching_up,
             catalog_state: text(&status.all["catalog_state"]),
             cut_off: status.all["cut_off"] == true,
+            unconfirmed_writers: serde_json::from_value(status.all["unconfirmed_writers"].clone())
+                .unwrap_or_default(),
             name_held_by: text(&status.all["name_held_by"]),
             key: text(&status.all["encryption"]["primary"]),
             members: members.iter().filter(|it| it.status != MemberStatus::Left).count(),
@@ -138,6 +142,10 @@ impl AgentSummary {
         if self.unhealthy.is_empty() {
             services += &named("unavailable", &self.unavailable);
         }
+        services += &named(
+            "without a confirmed writer until the missing hosts respond or you run `shoal join --stop-waiting`",
+            &self.unconfirmed_writers,
+        );
         let maintenance = self.maintenance.as_ref().map(|reason| format!("; in maintenance: {reason}"));
         let local = maintenance.unwrap_or_else(|| named("not passing", &self.local_unhealthy));
         [

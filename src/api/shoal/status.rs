@@ -41,6 +41,7 @@ pub(crate) fn status(call: &Call) -> HandlerResult {
         "catching_up": status.catching_up,
         "catalog_state": view.catalog_state().as_str(),
         "cut_off": view.catalog_state() == crate::model::CatalogState::CutOff,
+        "unconfirmed_writers": view.unconfirmed_writers(),
         "missing_members": view.missing_members(),
         "gossip_only_members": Vec::from_iter(view.gossip_only_members()),
         "uptime_s": call.app.started.elapsed().as_secs_f64(),

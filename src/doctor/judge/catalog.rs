@@ -12,7 +12,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         ),
         CatalogState::Restored => (
             Severity::Warning,
-            "lookups use the catalog from before the restart, which misses changes on those hosts and expires after `verify_max`",
+            "lookups use the catalog from before the restart, which misses changes on those hosts and expires after `verify_max`; \
+             a single writer is absent until every host of its service has responded",
         ),
         CatalogState::Partial => (
             Severity::Critical,

@@ -255,7 +255,9 @@ impl StateReporter {
 
     /// Shows whether the agent has its cluster's catalog. Returns whether that has changed.
     pub(super) fn set_catalog_state(&mut self, state: CatalogState, agent: &Agent, now: Instant) -> bool {
-        self.publisher.set_catalog_state(state, agent, now)
+        let has_changed = self.publisher.set_catalog_state(state, agent, now);
+        self.publisher.mirror.confirm_saved_tables(agent);
+        has_changed
     }
 
     pub(super) fn set_unsaved_keys(&mut self, ids: &[crate::model::KeyId]) {

@@ -47,6 +47,15 @@ impl<'a> Inspection<'a> {
         (!table.may_have_deleted(key)).then(|| table.generation())
     }
 
+    /// Whether the member is live, and this run has received or confirmed the whole table of its current generation.
+    pub fn has_current_table(self, key: NodeKey) -> bool {
+        let Some(table) = self.replica.catalog().owner(key) else { return false };
+        !table.is_unconfirmed()
+            && table.is_whole()
+            && self.members.peers().get(key).is_some_and(|peer| peer.state.is_live())
+            && self.shown_member(key).is_some_and(|member| member.generation <= table.generation())
+    }
+
     /// The members that readers see as they were saved.
     pub fn restored_members(self) -> impl Iterator<Item = NodeKey> + 'a {
         self.members.restored().iter().map(|member| member.key)

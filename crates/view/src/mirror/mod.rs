@@ -54,8 +54,13 @@ impl Mirror {
         for member in agent.members() {
             self.builder.set_member(member);
         }
+        let mut restored = BTreeSet::new();
         for key in agent.inspect().restored_members() {
             self.member(agent, key);
+            restored.insert(key);
+        }
+        if !restored.is_empty() {
+            self.builder.set_stale_hosts(restored);
         }
         for owner in agent.owners() {
             for key in agent.entry_keys(owner) {
@@ -205,6 +210,12 @@ impl Mirror {
     pub fn catalog_state(&mut self, state: crate::model::CatalogState, missing: Vec<std::net::SocketAddr>) {
         self.builder.set_catalog_state(state, missing);
         self.dirty = true;
+    }
+
+    /// Notes which tables of the saved catalog are current by now. Call this after all of the agent's events have been copied.
+    #[doc(hidden)]
+    pub fn confirm_saved_tables(&mut self, agent: &Agent) {
+        self.dirty |= self.builder.confirm_hosts(&|key| agent.inspect().has_current_table(key));
     }
 
     /// See [`ViewBuilder::set_saved_age`].

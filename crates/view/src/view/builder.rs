@@ -347,7 +347,7 @@ impl ViewBuilder {
             return;
         }
         let published = self.shared.load_full();
-        self.update_vetoes(published.catalog_state().is_confirmed());
+        self.update_vetoes(&published);
         self.update_health(&published);
         self.update_vanished(&published);
         self.update_census();

@@ -14,7 +14,8 @@
 //! [`ViewReader::settled`](super::ViewReader::settled) is the wait, and [`View::can_answer`] decides afterwards.
 
 use super::{FoundInstance, LookupRequest, View, fold};
-use crate::model::CatalogState;
+use crate::model::{CatalogState, NodeKey};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -57,6 +58,15 @@ pub(super) struct CatalogProgress {
     /// The index of the last view before the agent began to wait for a catalog.
     pub(super) since_index: u64,
     pub(super) saved_age_ms: Option<u64>,
+    /// The hosts whose tables are known only from the saved catalog. `None` without a saved catalog.
+    pub(super) stale_hosts: Option<Arc<BTreeSet<NodeKey>>>,
+}
+
+impl CatalogProgress {
+    /// Changes whenever the agent may have become able to tell another writer. Stale hosts only ever become fewer.
+    pub(super) fn writer_evidence(&self) -> (CatalogState, Option<usize>) {
+        (self.state, self.stale_hosts.as_ref().map(|hosts| hosts.len()))
+    }
 }
 
 impl View {
@@ -132,7 +142,7 @@ impl View {
     }
 
     /// Whether the service has an instance here, or has lately lost its last one, which callers would keep after an error.
-    /// A service with a single writer is known only together with the whole catalog.
+    /// A service with a single writer is known only if all of its candidates are.
     #[doc(hidden)]
     pub fn knows_service(&self, name: &str) -> bool {
         (self.service(name).is_some() || self.services_gone.contains(&fold(name)))

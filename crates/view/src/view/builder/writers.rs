@@ -1,31 +1,54 @@
 //! Keeps the vetoes of the [writer step](crate::view::lookup::writer) in the view.
 
 use super::ViewBuilder;
+use crate::model::{CatalogState, NodeKey};
+use crate::view::View;
 use crate::view::table::{Folded, Service};
 use crate::view::touched::Touched;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl ViewBuilder {
-    /// Updates the vetoes of the services that have changed, or of all if the agent has got or lost its catalog.
-    pub(super) fn update_vetoes(&mut self, was_confirmed: bool) {
-        let needs_update = |service: &Service| service.single_writers > 0 || service.may_have_vetoes;
-        let names: Vec<Folded> = if was_confirmed == self.next.catalog_state().is_confirmed() {
-            let touched = self.touched.iter().filter_map(|touched| match touched {
-                Touched::Service(name) => Some(name),
-                Touched::Node(_) | Touched::Absent => None,
-            });
-            touched
-                .filter(|name| self.next.services.get(*name).is_some_and(|it| needs_update(it)))
-                .cloned()
-                .collect()
-        } else {
-            self.next
-                .services
-                .iter()
-                .filter(|(_, it)| needs_update(it))
-                .map(|(name, _)| name.clone())
-                .collect()
+    /// Sets the hosts whose tables come from the saved catalog.
+    pub(crate) fn set_stale_hosts(&mut self, hosts: BTreeSet<NodeKey>) {
+        self.next.progress.stale_hosts = Some(Arc::new(hosts));
+    }
+
+    /// Stops waiting for the stale hosts whose tables are current now. Returns whether there were any.
+    pub(crate) fn confirm_hosts(&mut self, is_current: &dyn Fn(NodeKey) -> bool) -> bool {
+        let progress = &mut self.next.progress;
+        let (CatalogState::Restored, Some(stale)) = (progress.state, &mut progress.stale_hosts) else {
+            return false;
         };
+        if !stale.iter().any(|key| is_current(*key)) {
+            return false;
+        }
+        Arc::make_mut(stale).retain(|key| !is_current(*key));
+        self.dirty = true;
+        true
+    }
+
+    /// Updates the vetoes of the services that have changed, or of all if the agent knows more of the catalog.
+    pub(super) fn update_vetoes(&mut self, published: &View) {
+        let needs_update = |service: &Service| service.single_writers > 0 || service.may_have_vetoes;
+        let names: Vec<Folded> =
+            if published.progress.writer_evidence() == self.next.progress.writer_evidence() {
+                let touched = self.touched.iter().filter_map(|touched| match touched {
+                    Touched::Service(name) => Some(name),
+                    Touched::Node(_) | Touched::Absent => None,
+                });
+                touched
+                    .filter(|name| self.next.services.get(*name).is_some_and(|it| needs_update(it)))
+                    .cloned()
+                    .collect()
+            } else {
+                self.next
+                    .services
+                    .iter()
+                    .filter(|(_, it)| needs_update(it))
+                    .map(|(name, _)| name.clone())
+                    .collect()
+            };
         for name in names {
             self.update_vetoes_of(&name);
         }

@@ -7,7 +7,9 @@
 //!
 //! Nothing is elected or fenced. An old primary that passes alone is the writer, and so is one on each side of a partition.
 
-use crate::model::{CheckId, CheckRecord, CheckStatus, Health, InstanceId, PackedCheck, ServiceHealth};
+use crate::model::{
+    CatalogState, CheckId, CheckRecord, CheckStatus, Health, InstanceId, PackedCheck, ServiceHealth,
+};
 use crate::view::table::{Check, Instance, Node};
 use crate::view::{LookupRequest, View};
 
@@ -89,9 +91,27 @@ impl View {
         self.service(service).is_some_and(|service| service.single_writers > 0)
     }
 
-    /// Whether the service has a single writer, but this agent does not know all the candidates.
+    /// Whether the service has a single writer, but this agent does not know the state of all candidates. A saved catalog names
+    /// the candidates, so other hosts do not matter then.
     pub(in crate::view) fn awaits_writer(&self, service: &str) -> bool {
-        !self.catalog_state().is_confirmed() && self.has_single_writer(service)
+        if self.catalog_state().is_confirmed() || !self.has_single_writer(service) {
+            return false;
+        }
+        match (self.catalog_state(), &self.progress.stale_hosts) {
+            (CatalogState::Restored, Some(stale)) => {
+                self.instances_of(service).any(|(node, _)| stale.contains(&node.key))
+            }
+            _ => true,
+        }
+    }
+
+    /// The lower-case names of the services whose single writer this agent cannot confirm.
+    #[doc(hidden)]
+    pub fn unconfirmed_writers(&self) -> Vec<&str> {
+        if self.catalog_state().is_confirmed() {
+            return Vec::new();
+        }
+        self.services.keys().map(|name| &**name).filter(|name| self.awaits_writer(name)).collect()
     }
 
     /// Whether the request gets nothing because a writer exists, or may exist, that must not be returned. No other cluster may

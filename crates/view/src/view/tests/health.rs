@@ -183,6 +183,25 @@ fn writer_is_unknown_until_the_agent_has_the_catalog() {
 }
 
 #[test]
+fn restored_agent_returns_the_writer_once_all_hosts_of_the_service_are_current() {
+    let mut world = World::with_nodes(&NODES);
+    world.service("n2", database("a"));
+    world.service("n3", database("b"));
+    world.check("n3", check_record("leader", Some("b"), CheckStatus::Critical, ""));
+    world.builder.set_stale_hosts(["n2", "n3", "n4"].map(key).into());
+    world.builder.set_catalog_state(CatalogState::Restored, Vec::new());
+
+    for host in ["n2", "n3"] {
+        let view = world.publish();
+        assert!(returned(&view, "db").is_empty() && view.unconfirmed_writers() == ["db"], "before {host}");
+        world.builder.confirm_hosts(&|current| current == key(host));
+    }
+    let view = world.publish();
+    assert_eq!(returned(&view, "db"), ["n2"]);
+    assert!(view.can_answer_lookup(&LookupRequest::new("db", None)));
+}
+
+#[test]
 fn service_vanishes_with_its_host_for_an_hour() {
     let mut world = World::with_nodes(&NODES);
     world.service("n2", service_record("a", "Web", &[], 80));
