@@ -525,7 +525,7 @@ tests:
               job: "shoal"
             exp_annotations:
               summary: "1 templates are failing on the agent at n1:8500"
-              description: "The rendered files are not being updated, so applications that read them are using stale data."
+              description: "Rendered files have stale data, because a template has an error or the agent lacks its cluster's catalog. Run shoal doctor, and shoal join --stop-waiting if the missing hosts are gone for good."
               runbook_url: "docs/alerts.md#shoaltemplatefailing"
   - name: ShoalApiErrors
     interval: 1m

@@ -222,7 +222,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} templates are failing on the agent at {{ $labels.instance }}"
-          description: "The rendered files are not being updated, so applications that read them are using stale data."
+          description: "Rendered files have stale data, because a template has an error or the agent lacks its cluster's catalog. Run shoal doctor, and shoal join --stop-waiting if the missing hosts are gone for good."
           runbook_url: "docs/alerts.md#shoaltemplatefailing"
       - alert: ShoalApiErrors
         expr: sum by (instance, job, endpoint) (rate(shoal_api_failures_total[5m])) > 0.1

@@ -355,6 +355,11 @@ impl RenderReporter for Reporter {
         tracing::error!(out = self.out, problem, "a template failed; the last good file stays");
     }
 
+    fn incomplete(&mut self, problem: &str) {
+        TemplateStats::count(&self.failing.stats.failures);
+        tracing::error!(out = self.out, problem, "a template failed to get all of its data");
+    }
+
     fn remark(&mut self, text: &str) {
         tracing::warn!(out = self.out, text, "a template is waiting");
     }

@@ -33,6 +33,8 @@ pub(crate) enum OpenMode {
     Truncate,
     /// Writing to a file that must not exist, not even as a link. The umask decides who may read it.
     CreateShared,
+    /// The same, for this user only.
+    CreatePrivate,
 }
 
 /// A file system. Nothing is durable before it is synced: neither the content of a file, nor its name.
@@ -93,6 +95,7 @@ impl HostDisk for SystemDisk {
             OpenMode::Update => options.read(true).write(true).create(true).truncate(false).mode(0o600),
             OpenMode::Truncate => options.write(true).create(true).truncate(true).mode(0o600),
             OpenMode::CreateShared => options.write(true).create_new(true),
+            OpenMode::CreatePrivate => options.write(true).create_new(true).mode(0o600),
         };
         Ok(Box::new(options.custom_flags(NO_WAITING).open(path)?))
     }

@@ -206,6 +206,10 @@ impl RenderReporter for Output<'_> {
         self.error(problem);
     }
 
+    fn incomplete(&mut self, problem: &str) {
+        self.error(problem);
+    }
+
     fn remark(&mut self, text: &str) {
         self.note(text);
     }

@@ -10,9 +10,12 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             DoctorFinding::new("template_failing", Severity::Warning, node)
                 .seen(format!("the last run of {} failed", count(facts.templates_failing, "template")))
                 .means("a rendered file, or the program that reads it, misses changes")
-                .remedy(
-                    "look for the template's error in the agent's log, correct it, and run `shoal reload`",
-                ),
+                .remedy(if facts.catalog_state.is_confirmed() {
+                    "look for the template's error in the agent's log, correct it, and run `shoal reload`"
+                } else {
+                    "the agent lacks its cluster's catalog, and its log names the services that it cannot render; restore \
+                     gossip, or run `shoal join --stop-waiting` if the missing hosts are gone for good"
+                }),
         );
     }
     let Some(forecast) = &facts.restart else { return };

@@ -111,7 +111,7 @@ fn service(rows: &SharedRows, name: &str, health: Option<&str>, args: &Kwargs) -
             let listed = || {
                 found
                     .iter()
-                    .filter(|it| if all { has_health(it) } else { it.is_usable() })
+                    .filter(|it| if all { has_health(it) } else { it.is_usable })
                     .filter(|it| rows.shows(&it.row))
             };
             let best = listed().map(|it| it.rank).min();

@@ -28,7 +28,7 @@ pub(super) type NewTemplateData<'a> = Vec<(&'a TemplateTopic, &'a TemplateData)>
 /// The result of one attempt to render.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct WorkerReply {
-    /// All questions that the template asked.
+    /// All questions that the template asked in this attempt.
     pub(super) asked: BTreeSet<TemplateTopic>,
     pub(super) outcome: WorkerOutcome,
 }

@@ -11,11 +11,14 @@
 mod depth;
 mod escape;
 mod functions;
+mod gaps;
+mod last_rendered;
 mod lists;
 mod message;
 mod pending;
 mod presence;
 mod process;
+mod rendering;
 mod rows;
 mod seen_names;
 mod service_name;
@@ -40,7 +43,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
-use work::Work;
+use work::{RenderMode, Work};
 
 pub(crate) use escape::EscapeFormat;
 pub(crate) use process::run_worker;
@@ -129,6 +132,8 @@ pub(crate) trait RenderReporter {
     fn warn(&mut self, problem: &str);
     /// Something failed; the last good file stays.
     fn failed(&mut self, problem: &str);
+    /// A file follows the catalog, but the agent cannot confirm all of it.
+    fn incomplete(&mut self, problem: &str);
     /// The agent became unavailable or came back.
     fn remark(&mut self, text: &str);
     /// All templates were processed. `good`: nothing failed.
@@ -166,7 +171,7 @@ pub(crate) async fn once<R: RenderReporter>(
     signals: UnboundedReceiver<Signal>,
     report: &mut R,
 ) -> Result<RenderPass, R::Stop> {
-    let mut work = Work::new(plan, client, signals, report);
+    let mut work = Work::new(plan, RenderMode::Once, client, signals, report);
     loop {
         match work.render_all(report).await? {
             RenderPass::TooEarly => match work.attention.or_stopped(tokio::time::sleep(CATCH_UP_PAUSE)).await
@@ -175,7 +180,10 @@ pub(crate) async fn once<R: RenderReporter>(
                 None => return Ok(RenderPass::Stopped),
             },
             RenderPass::Unreached => {
-                report.failed("the agent does not have its cluster's catalog, so no file was written; see `shoal doctor`");
+                report.failed(&format!(
+                    "the agent does not have its cluster's catalog, so no file was written; {}",
+                    gaps::GAP_ADVICE
+                ));
                 return Ok(RenderPass::Failed);
             }
             outcome => return Ok(outcome),
@@ -192,7 +200,7 @@ pub(crate) async fn keep<R: RenderReporter>(
 ) -> Result<RenderEnd, R::Stop> {
     let every = plan.interval.into_iter().chain(plan.fails_over.then_some(FAILOVER_POLL)).min();
     let mut debounce = Debounce::new(plan.debounce, plan.max_wait);
-    let mut work = Work::new(plan, client, signals, report);
+    let mut work = Work::new(plan, RenderMode::Continuous, client, signals, report);
     let Some(mut events) = work.watch(report).await? else { return Ok(RenderEnd::Stopped) };
     let mut ticks = every.map(|every| {
         let mut ticks = interval_at(Instant::now() + every, every);
@@ -201,9 +209,13 @@ pub(crate) async fn keep<R: RenderReporter>(
     });
     let (mut retry, mut poll_at, mut presence) = (None, None, TemplatePresence::default());
     let mut was_unreached = false;
+    let mut gaps_due = None;
     debounce.touch();
     loop {
         let mut is_retry = false;
+        if gaps_due.is_none() && work.gaps.may_change() {
+            gaps_due = Some(Instant::now() + RETRY_PAUSE);
+        }
         task::select! {
             event = events.next() => {
                 let Some(event) = event else { return Ok(RenderEnd::Over) };
@@ -226,6 +238,14 @@ pub(crate) async fn keep<R: RenderReporter>(
             () = until(poll_at) => {
                 poll_at = None;
                 work.table.forget_named_clusters();
+            }
+            () = until(gaps_due) => {
+                gaps_due = None;
+                match work.have_gaps_changed().await {
+                    Some(true) => {}
+                    Some(false) => continue,
+                    None => return Ok(RenderEnd::Stopped),
+                }
             }
             () = until(work.exec_retry.at) => {
                 match work.exec(report).await {

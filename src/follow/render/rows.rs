@@ -18,14 +18,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 #[derive(Debug)]
 pub(super) struct InstanceValue {
     pub(super) health: String,
+    pub(super) is_usable: bool,
     pub(super) rank: u32,
     pub(super) row: TemplateRow,
-}
-
-impl InstanceValue {
-    pub(super) fn is_usable(&self) -> bool {
-        matches!(self.health.as_str(), "passing" | "warning")
-    }
 }
 
 /// A node as an element of `nodes()` and of `members()`.
@@ -105,8 +100,8 @@ impl Rows {
         self.known.get(topic)
     }
 
-    pub(super) fn asked(&self) -> &BTreeSet<TemplateTopic> {
-        &self.asked
+    pub(super) fn take_asked(&mut self) -> BTreeSet<TemplateTopic> {
+        std::mem::take(&mut self.asked)
     }
 
     pub(super) fn take_missing(&mut self) -> BTreeSet<TemplateTopic> {
@@ -161,7 +156,7 @@ impl Rows {
     fn instance(&mut self, row: TemplateInstance) -> InstanceValue {
         let name = format!("instance {:?} of {:?} on {:?}", row.id, row.service, row.node);
         let value = self.row(name, &row);
-        InstanceValue { health: row.health, rank: row.rank, row: value }
+        InstanceValue { is_usable: row.is_usable(), health: row.health, rank: row.rank, row: value }
     }
 
     fn service(&mut self, row: &TemplateService) -> TemplateRow {

@@ -152,6 +152,22 @@ impl SeenNames {
     }
 }
 
+/// Whether facts have been saved for the output file `out`.
+pub(super) fn exists(out: &Path) -> bool {
+    disk().exists(&file_of(out))
+}
+
+/// Whether the file `out` has something like an address, port or hostname that `text` lacks.
+pub(super) fn would_lose_addresses(out: &Path, text: &str) -> bool {
+    fn addresses(text: &str) -> impl Iterator<Item = &str> {
+        let words = text.split(|c: char| !c.is_alphanumeric() && !".:-_".contains(c));
+        words.filter(|word| word.trim_matches('.').contains(|c: char| c.is_ascii_digit() || c == '.'))
+    }
+    let Ok(old) = super::target::read(out) else { return false };
+    let kept: BTreeSet<&str> = addresses(text).collect();
+    addresses(&String::from_utf8_lossy(&old)).any(|address| !kept.contains(address))
+}
+
 fn file_of(out: &Path) -> PathBuf {
     beside(place_of(out).as_deref().unwrap_or(out), "names")
 }

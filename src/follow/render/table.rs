@@ -33,7 +33,7 @@ pub(super) enum TemplateTopic {
 }
 
 impl TemplateTopic {
-    fn names_cluster(&self, seen: &SeenNames) -> bool {
+    pub(super) fn names_cluster(&self, seen: &SeenNames) -> bool {
         match self {
             Self::Service(_, selection) => selection.cluster.is_some(),
             Self::Ambiguous { name, .. } => {
@@ -43,8 +43,23 @@ impl TemplateTopic {
         }
     }
 
-    fn ambiguous_name(&self) -> Option<&str> {
+    /// The agent never fails the lookup of a monitor, and leaves it to the client to drop the instances of other nodes.
+    const fn is_empty_if_unknown(&self) -> bool {
+        matches!(self, Self::Service(_, selection) | Self::Ambiguous { selection, .. } if selection.is_monitor || selection.node.is_some())
+    }
+
+    pub(super) fn ambiguous_name(&self) -> Option<&str> {
         if let Self::Ambiguous { name, .. } = self { Some(name) } else { None }
+    }
+}
+
+impl std::fmt::Display for TemplateTopic {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Service(name, _) | Self::Ambiguous { name, .. } => write!(f, "service({name:?})"),
+            Self::Services => f.write_str("services()"),
+            Self::Members => f.write_str("nodes()"),
+        }
     }
 }
 
@@ -86,6 +101,12 @@ pub(super) struct TemplateInstance {
     pub(super) rank: u32,
 }
 
+impl TemplateInstance {
+    pub(super) fn is_usable(&self) -> bool {
+        matches!(self.health.as_str(), "passing" | "warning")
+    }
+}
+
 /// A service by name.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct TemplateService {
@@ -116,10 +137,17 @@ pub(super) enum TemplateData {
     Nodes(Vec<NodeRow>),
 }
 
+#[derive(Debug)]
+struct FetchedData {
+    data: TemplateData,
+    /// The agent is cut off, so `data` has only the rows that it happens to know.
+    is_partial: bool,
+}
+
 /// The known answers, and the questions that templates ask.
 #[derive(Debug, Default)]
 pub(super) struct TemplateTable {
-    known: BTreeMap<TemplateTopic, TemplateData>,
+    known: BTreeMap<TemplateTopic, FetchedData>,
     used: BTreeSet<TemplateTopic>,
     seen: SeenNames,
 }
@@ -139,8 +167,8 @@ impl TemplateTable {
     }
 
     /// Records that a template asked about `topics`.
-    pub(super) fn note_used(&mut self, topics: BTreeSet<TemplateTopic>) -> Result<(), String> {
-        self.used.extend(topics);
+    pub(super) fn note_used(&mut self, topics: &BTreeSet<TemplateTopic>) -> Result<(), String> {
+        self.used.extend(topics.iter().cloned());
         if self.used.len() > TOPICS_MAX {
             return Err(too_many());
         }
@@ -149,12 +177,20 @@ impl TemplateTable {
 
     /// The question `topic` with its answer.
     pub(super) fn get_entry(&self, topic: &TemplateTopic) -> Option<(&TemplateTopic, &TemplateData)> {
-        self.known.get_key_value(topic)
+        self.known.get_key_value(topic).map(|(topic, fetched)| (topic, &fetched.data))
     }
 
-    /// All known answers.
+    /// The rows of `topic`, if the agent knows only a part of them.
+    pub(super) fn partial(&self, topic: &TemplateTopic) -> Option<&TemplateData> {
+        self.known.get(topic).filter(|fetched| fetched.is_partial).map(|fetched| &fetched.data)
+    }
+
+    /// All complete answers.
     pub(super) fn known(&self) -> impl Iterator<Item = (&TemplateTopic, &TemplateData)> {
-        self.known.iter()
+        self.known
+            .iter()
+            .filter(|(_, fetched)| !fetched.is_partial)
+            .map(|(topic, fetched)| (topic, &fetched.data))
     }
 
     pub(super) fn forget_all(&mut self) {
@@ -164,6 +200,14 @@ impl TemplateTable {
     /// Whether a template names a cluster, whose changes are not in the stream.
     pub(super) fn names_clusters(&self) -> bool {
         self.used.iter().any(|topic| topic.names_cluster(&self.seen))
+    }
+
+    /// Whether a template uses a name such as `web@eu` whose link has not been seen.
+    pub(super) fn awaits_link(&self) -> bool {
+        self.used
+            .iter()
+            .filter_map(TemplateTopic::ambiguous_name)
+            .any(|name| self.seen.awaited_cluster(name).is_some())
     }
 
     pub(super) fn forget_named_clusters(&mut self) {
@@ -234,14 +278,46 @@ impl TemplateTable {
     }
 
     /// Asks the agent, and keeps the answer. With `fails_over`, instances come from the nearest cluster that has usable
-    /// ones.
+    /// ones. An agent that `is_cut_off` fails the requests that it cannot answer, which gives a [partial](Self::partial) answer.
     pub(super) async fn fetch(
         &mut self,
         client: &Client,
         topic: &TemplateTopic,
         fails_over: bool,
+        is_cut_off: bool,
     ) -> Result<(), Error> {
-        let answer = match topic {
+        if self.known.contains_key(topic) {
+            return Ok(());
+        }
+        let fetched = match self.ask(client, topic, fails_over).await {
+            Err(Error::Api { status: 500.., .. }) if is_cut_off => {
+                let data = match topic {
+                    TemplateTopic::Service(..) | TemplateTopic::Ambiguous { .. } => {
+                        TemplateData::Instances(Vec::new(), None)
+                    }
+                    TemplateTopic::Services | TemplateTopic::Members => {
+                        self.ask(&client.with_purpose(LookupPurpose::Monitor), topic, fails_over).await?
+                    }
+                };
+                FetchedData { data, is_partial: true }
+            }
+            response => {
+                let data = response?;
+                let is_empty = matches!(&data, TemplateData::Instances(rows, _) if rows.is_empty());
+                FetchedData { data, is_partial: is_cut_off && is_empty && topic.is_empty_if_unknown() }
+            }
+        };
+        self.known.insert(topic.clone(), fetched);
+        Ok(())
+    }
+
+    async fn ask(
+        &mut self,
+        client: &Client,
+        topic: &TemplateTopic,
+        fails_over: bool,
+    ) -> Result<TemplateData, Error> {
+        Ok(match topic {
             TemplateTopic::Service(name, selection) => {
                 TemplateData::Instances(instances(client, name, selection.clone(), fails_over).await?, None)
             }
@@ -266,15 +342,18 @@ impl TemplateTable {
                 members.sort_by(|a, b| a.name.cmp(&b.name));
                 TemplateData::Nodes(members.into_iter().map(node_row).collect())
             }
-        };
-        self.known.insert(topic.clone(), answer);
-        Ok(())
+        })
     }
 
     /// Looks for a link or a service that changes what `name` means.
     async fn observe(&mut self, client: &Client, name: &str, fails_over: bool) -> Result<(), Error> {
         if let Some(cluster) = self.seen.awaited_cluster(name)
-            && client.clusters().await?.iter().any(|linked| linked.eq_ignore_ascii_case(cluster))
+            && client
+                .with_purpose(LookupPurpose::Monitor)
+                .clusters()
+                .await?
+                .iter()
+                .any(|linked| linked.eq_ignore_ascii_case(cluster))
         {
             self.seen.add_cluster(cluster);
         }

@@ -63,7 +63,7 @@ pub(super) fn beside(place: &Path, suffix: &str) -> PathBuf {
     place.with_file_name(format!(".{name}.{suffix}"))
 }
 
-fn read(path: &Path) -> io::Result<Vec<u8>> {
+pub(super) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     disk().open(path, OpenMode::Read)?.read_to_end(&mut bytes)?;
     Ok(bytes)

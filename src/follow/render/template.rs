@@ -87,7 +87,7 @@ impl Renderer {
             Ok(text) => (WorkerOutcome::Rendered { left_out }, Some(text)),
             Err(problem) => (WorkerOutcome::Failed(problem), None),
         };
-        (WorkerReply { asked: self.rows.lock().asked().clone(), outcome }, text)
+        (WorkerReply { asked: self.rows.lock().take_asked(), outcome }, text)
     }
 
     /// Renders, and leaves out rows until every character can be written where the template puts it.

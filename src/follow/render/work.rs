@@ -1,12 +1,11 @@
 //! One pass over the templates of a plan: fetches their data, replaces their files and runs the commands.
 
-use super::message::{self, RenderJob, WorkerOutcome as Rendered};
-use super::process::Worker;
-use super::seen_names::SeenNames;
+use super::gaps::CatalogGaps;
+use super::rendering::Rendering;
+use super::seen_names::{self, SeenNames};
 use super::table::TemplateTable;
 use super::{
-    EscapeFormat, RETRY_PAUSE, RenderPass, RenderPlan, RenderReporter, TemplateFile, pending, source,
-    stays_unreached, target,
+    RETRY_PAUSE, RenderPass, RenderPlan, RenderReporter, last_rendered, pending, stays_unreached, target,
 };
 use crate::client::{Client, Error, LookupPurpose, Watch};
 use crate::edge::disk::disk;
@@ -16,25 +15,29 @@ use crate::follow::exit::describe_exit;
 use nix::sys::signal::Signal;
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 
-/// A template may ask about services that earlier answers named. This limits the number of such rounds.
-const ROUNDS_MAX: usize = 16;
 /// Pause before a failed template or `--exec` command is repeated; doubled each time.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// The result of one template.
-enum TemplateOutcome {
+pub(super) enum TemplateOutcome {
     Replaced,
     Unchanged,
     Stopped,
     Unanswered(Error),
     /// An error message for people.
     Failed(String),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RenderMode {
+    Once,
+    Continuous,
 }
 
 pub(super) struct Work {
@@ -46,6 +49,12 @@ pub(super) struct Work {
     pub(super) attention: Attention,
     /// The agent has not been asked yet whether it is still catching up.
     pub(super) is_fresh: bool,
+    pub(super) gaps: CatalogGaps,
+    mode: RenderMode,
+    /// Error messages about the files of this pass that were written despite a gap.
+    incomplete: Vec<String>,
+    /// The files of this pass with their data, which is saved after `--exec` so that it does not delay the command.
+    unsaved: Vec<(PathBuf, Vec<u8>)>,
     /// The files that did not exist and were rendered without the whole catalog, by their number in the plan.
     provisional: BTreeSet<usize>,
     /// Whether the last pass rendered every template.
@@ -74,6 +83,7 @@ impl RetrySchedule {
 impl Work {
     pub(super) fn new(
         plan: RenderPlan,
+        mode: RenderMode,
         client: Client,
         signals: UnboundedReceiver<Signal>,
         report: &mut impl RenderReporter,
@@ -92,6 +102,10 @@ impl Work {
             warned: BTreeSet::new(),
             attention: Attention::new(signals),
             is_fresh: true,
+            gaps: CatalogGaps::default(),
+            mode,
+            incomplete: Vec::new(),
+            unsaved: Vec::new(),
             provisional: BTreeSet::new(),
             is_rendered: false,
             exec_retry: RetrySchedule::default(),
@@ -123,18 +137,27 @@ impl Work {
         }
     }
 
+    /// Whether the next pass would find other gaps than the last one did. Returns `None` if a signal ended the request.
+    pub(super) async fn have_gaps_changed(&mut self) -> Option<bool> {
+        let status = self.attention.or_stopped(self.client.status()).await?;
+        Some(status.is_ok_and(|status| CatalogGaps::of(&status) != self.gaps))
+    }
+
     /// Renders every template, and runs the `--exec` command if a file was replaced.
     pub(super) async fn render_all<R: RenderReporter>(
         &mut self,
         report: &mut R,
     ) -> Result<RenderPass, R::Stop> {
-        if self.is_fresh {
+        if self.is_fresh || self.gaps.may_change() {
+            let earlier_gaps = std::mem::take(&mut self.gaps);
+            self.is_fresh = true;
             match self.attention.or_stopped(self.client.status()).await {
                 Some(Ok(status)) if stays_unreached(&status) => return Ok(RenderPass::Unreached),
                 Some(Ok(status)) if status.catching_up => return Ok(RenderPass::TooEarly),
-                Some(Ok(_)) => {
+                Some(Ok(status)) => {
                     self.is_fresh = false;
-                    if !std::mem::take(&mut self.provisional).is_empty() {
+                    self.gaps = CatalogGaps::of(&status);
+                    if !std::mem::take(&mut self.provisional).is_empty() || self.gaps != earlier_gaps {
                         self.table.forget_all();
                     }
                 }
@@ -164,15 +187,21 @@ impl Work {
         let whole = !failed && ended.is_none();
         self.table.keep_used(if whole { BTreeSet::new() } else { before });
         let mut warnings: BTreeSet<String> = self.table.warnings().collect();
-        if whole && self.client.incomplete_catalog().is_some() {
+        if whole && !self.gaps.cut_off && self.client.incomplete_catalog().is_some() {
             warnings.insert(
                 "the agent has only a part of the catalog, so services that it does not know are empty"
                     .to_owned(),
             );
         }
         warnings.difference(&self.warned).for_each(|problem| report.warn(problem));
-        self.warned = warnings;
-        self.is_rendered = whole;
+        let has_gaps = !self.incomplete.is_empty();
+        for problem in self.incomplete.drain(..) {
+            if !self.warned.contains(&problem) {
+                report.incomplete(&problem);
+            }
+            warnings.insert(problem);
+        }
+        self.is_rendered = whole && !has_gaps;
         if failed {
             self.render_retry.note_failure();
         } else {
@@ -186,6 +215,9 @@ impl Work {
                 None => ended = Some(RenderPass::Stopped),
             }
         }
+        warnings.extend(self.save_data(report).await);
+        self.warned = warnings;
+        failed |= has_gaps;
         if ended.is_none() {
             // The command may have failed in an earlier pass and not have run since.
             report.round_ended(!failed && self.exec_retry.at.is_none());
@@ -221,7 +253,28 @@ impl Work {
             }
         }
         self.client = strict;
-        Ok(!replaced || self.exec(report).await.is_some())
+        let goes_on = !replaced || self.exec(report).await.is_some();
+        let problems = self.save_data(report).await;
+        self.warned.extend(problems);
+        Ok(goes_on)
+    }
+
+    /// Saves the data behind the files of this pass. Returns the warnings.
+    async fn save_data(&mut self, report: &mut impl RenderReporter) -> Vec<String> {
+        let mut problems = Vec::new();
+        for (out, data) in std::mem::take(&mut self.unsaved) {
+            // A script that renders to temporary files would never remove the data.
+            if self.mode == RenderMode::Once && !last_rendered::exists(&out) {
+                continue;
+            }
+            if let Err(problem) = task::block(|| last_rendered::save(&out, &data)).await {
+                if !self.warned.contains(&problem) {
+                    report.warn(&problem);
+                }
+                problems.push(problem);
+            }
+        }
+        problems
     }
 
     /// Runs the `--exec` command, if there is one, and schedules a retry if it fails. Returns `None` if a
@@ -255,36 +308,79 @@ impl Work {
         at: usize,
         report: &mut R,
     ) -> Result<TemplateOutcome, R::Stop> {
-        let rendered = self.text(at).await;
-        let out = self.plan.files[at].out.clone();
+        let file = self.plan.files[at].clone();
+        let out = &file.out;
+        let rendering = Rendering::new(&file, &self.plan, &mut self.table, &self.client, &self.gaps);
+        let Some(rendering) = self.attention.or_stopped(rendering).await else {
+            return Ok(TemplateOutcome::Stopped);
+        };
+        self.is_fresh |= matches!(rendering, Err(TemplateOutcome::Unanswered(_)));
+        let unchanged =
+            |why: &str| Ok(TemplateOutcome::Failed(format!("{} remains unchanged: {why}", out.display())));
+        let exists = !file.is_printed() && disk().exists(out);
+        // Version 0.3.0 saved nothing next to its files, so only the text shows that it had seen a link.
+        let is_inherited = exists && !seen_names::exists(out) && !last_rendered::exists(out);
+        let has_meanings = match &rendering {
+            Ok(Rendering { awaited_link: Some(name), text, .. }) => {
+                if is_inherited && seen_names::would_lose_addresses(out, text) {
+                    return unchanged(&format!(
+                        "it may list instances of {name}, but the agent has no link with that cluster; if this is the \
+                         service's own name, add literal=true"
+                    ));
+                }
+                true
+            }
+            Err(_) if is_inherited && self.table.awaits_link() => false,
+            Ok(_) | Err(_) => !self.table.seen().is_empty(),
+        };
         // The meanings are saved before the file that depends on them.
-        if !self.table.seen().is_empty()
-            && !self.plan.files[at].is_printed()
-            && let Err(problem) = task::block(|| self.table.seen().save(&out)).await
+        if has_meanings
+            && !file.is_printed()
+            && let Err(problem) = task::block(|| self.table.seen().save(out)).await
         {
             report.warn(&problem);
         }
-        let (text, left_out) = match rendered {
-            Ok(rendered) => rendered,
-            Err(step) => return Ok(step),
+        let rendering = match rendering {
+            Ok(rendering) => rendering,
+            Err(outcome) => return Ok(outcome),
         };
-        left_out.iter().for_each(|what| report.left_out(&out, what));
-        if self.plan.files[at].is_printed() {
-            report.printed(&text)?;
+        if let Some(gap) = rendering.gap() {
+            // A missing file is written even with holes, because a program may not start without it.
+            if rendering.has_holes() && (exists || self.mode == RenderMode::Once) {
+                return unchanged(&gap);
+            }
+            self.incomplete.push(format!("{}: {gap}", out.display()));
+        }
+        rendering.left_out.iter().for_each(|what| report.left_out(out, what));
+        if file.is_printed() {
+            report.printed(&rendering.text)?;
             return Ok(TemplateOutcome::Replaced);
         }
+        let outcome = self.replace(out, &rendering.text, report).await?;
+        if matches!(outcome, TemplateOutcome::Replaced | TemplateOutcome::Unchanged) {
+            self.unsaved.push((file.out, rendering.data));
+        }
+        Ok(outcome)
+    }
+
+    /// Verifies `text` and writes it to `out`, unless the file has that text already.
+    async fn replace<R: RenderReporter>(
+        &mut self,
+        out: &Path,
+        text: &str,
+        report: &mut R,
+    ) -> Result<TemplateOutcome, R::Stop> {
         let failed =
             |e: io::Error| TemplateOutcome::Failed(format!("{}: cannot be written: {e}", out.display()));
-        let prepared = match task::block(|| target::prepare(&out, text.as_bytes())).await {
+        let prepared = match task::block(|| target::prepare(out, text.as_bytes())).await {
             Ok(Some(prepared)) => prepared,
             Ok(None) => return Ok(TemplateOutcome::Unchanged),
             Err(error) => return Ok(failed(error)),
         };
         if let Some(line) = &self.plan.verify {
             let line = line.replace("{}", &quoted(prepared.path()));
-            let command = ShellCommand::new(&line)
-                .env("SHOAL_FILE", Some(prepared.path()))
-                .env("SHOAL_OUT", Some(&out));
+            let command =
+                ShellCommand::new(&line).env("SHOAL_FILE", Some(prepared.path())).env("SHOAL_OUT", Some(out));
             match self.run::<R>("verify", command).await {
                 TemplateOutcome::Failed(problem) => {
                     return Ok(TemplateOutcome::Failed(format!(
@@ -296,61 +392,12 @@ impl Work {
                 TemplateOutcome::Replaced | TemplateOutcome::Unchanged | TemplateOutcome::Unanswered(_) => {}
             }
         }
-        let marked = if self.plan.exec.is_some() { pending::mark(&out) } else { Ok(()) };
+        let marked = if self.plan.exec.is_some() { pending::mark(out) } else { Ok(()) };
         if let Err(error) = task::block(|| marked.and_then(|()| prepared.replace())).await {
             return Ok(failed(error));
         }
-        report.wrote(&out)?;
+        report.wrote(out)?;
         Ok(TemplateOutcome::Replaced)
-    }
-
-    /// Renders a template with the current catalog. Also returns the rows that were left out.
-    async fn text(&mut self, at: usize) -> Result<(String, Vec<String>), TemplateOutcome> {
-        let TemplateFile { template, out } = &self.plan.files[at];
-        let name = template.display().to_string();
-        let failed =
-            |what: &str, error: io::Error| TemplateOutcome::Failed(format!("{name}: {what}: {error}"));
-        let format = self.plan.escape.unwrap_or_else(|| EscapeFormat::of_files(out, template));
-        let source = match self.attention.or_stopped(source::read(template)).await {
-            Some(source) => source.map_err(|e| failed("cannot be read", e))?,
-            None => return Err(TemplateOutcome::Stopped),
-        };
-        let job = RenderJob { name: name.clone(), source, format };
-        let mut worker =
-            Worker::start(&job).await.map_err(|e| failed("cannot start a process to render it", e))?;
-        // The template will ask the same questions as last time, so send these answers at once.
-        let mut answers: message::NewTemplateData<'_> = self.table.known().collect();
-        for _ in 0..=ROUNDS_MAX {
-            let (reply, text) =
-                self.attention.or_stopped(worker.render(&answers)).await.ok_or(TemplateOutcome::Stopped)?;
-            self.table
-                .note_used(reply.asked)
-                .map_err(|problem| TemplateOutcome::Failed(format!("{name}: {problem}")))?;
-            let missing = match reply.outcome {
-                Rendered::Rendered { left_out } => return Ok((text, left_out)),
-                Rendered::Failed(problem) => return Err(TemplateOutcome::Failed(problem)),
-                Rendered::Missing(missing) => missing,
-            };
-            for topic in &missing {
-                match self
-                    .attention
-                    .or_stopped(self.table.fetch(&self.client, topic, self.plan.fails_over))
-                    .await
-                {
-                    Some(Ok(())) => {}
-                    Some(Err(error)) if is_transient(&error) => {
-                        self.is_fresh = true;
-                        return Err(TemplateOutcome::Unanswered(error));
-                    }
-                    Some(Err(error)) => return Err(TemplateOutcome::Failed(format!("{name}: {error}"))),
-                    None => return Err(TemplateOutcome::Stopped),
-                }
-            }
-            answers = missing.iter().filter_map(|topic| self.table.get_entry(topic)).collect();
-        }
-        Err(TemplateOutcome::Failed(format!(
-            "{name}: its requests depend on each other in more than {ROUNDS_MAX} rounds"
-        )))
     }
 
     /// Runs the command of `--NAME`. [`TemplateOutcome::Unchanged`] means that it succeeded.
@@ -383,7 +430,7 @@ impl Work {
 }
 
 /// Whether a retry may succeed, because the agent is unreachable or busy. Other errors would repeat.
-fn is_transient(error: &Error) -> bool {
+pub(super) fn is_transient(error: &Error) -> bool {
     error.is_unreachable() || matches!(error, Error::Api { status: 429 | 500.., .. })
 }
 

@@ -250,8 +250,13 @@ impl HostDisk for ProcessDisk {
                 disk.begin_change()?;
             }
             match (disk.files.find(path), mode) {
-                (Ok(_), OpenMode::CreateShared) => Err(ErrorKind::AlreadyExists.into()),
-                (Err(_), OpenMode::Update | OpenMode::Truncate | OpenMode::CreateShared) => {
+                (Ok(_), OpenMode::CreateShared | OpenMode::CreatePrivate) => {
+                    Err(ErrorKind::AlreadyExists.into())
+                }
+                (
+                    Err(_),
+                    OpenMode::Update | OpenMode::Truncate | OpenMode::CreateShared | OpenMode::CreatePrivate,
+                ) => {
                     let (inode, (dir, name)) = (disk.files.inodes.len(), split(path));
                     disk.files.inode(inode);
                     disk.files.relink(inode, dir, Some(name))?;

@@ -105,3 +105,23 @@ async fn chain_of_ambiguous_names_can_be_as_long_as_any_other() {
     let (exit, printed) = world.once(&[]).await;
     assert_eq!((exit, world.read("out").as_str()), (Exit::Done, "end"), "{printed}");
 }
+
+#[tokio::test]
+async fn inherited_file_keeps_its_addresses_while_a_link_is_unknown() {
+    let world = World::new(&ids_of("web@eu"));
+    world.write("out", "10.1.0.5:80;");
+    for _ in 0..2 {
+        let (exit, printed) = world.once(&[]).await;
+        assert_eq!((exit, world.read("out").as_str()), (Exit::No, "10.1.0.5:80;"));
+        assert!(printed.contains("literal=true"), "{printed}");
+    }
+}
+
+#[tokio::test]
+async fn inherited_file_in_which_the_name_was_empty_follows_the_catalog() {
+    let world = World::new(&(ids_of("worker@1") + &ids_of("web")));
+    world.write("out", ";w0;");
+    assert_eq!(world.once(&[]).await.0, Exit::Done);
+    world.web(&["10.0.0.5"]);
+    assert_eq!((world.once(&[]).await.0, world.read("out").as_str()), (Exit::Done, ";;"));
+}

@@ -1,0 +1,133 @@
+//! Rendering with an agent that lacks its cluster's catalog.
+
+use super::*;
+use crate::model::{CatalogState, SINGLE_WRITER_KEY};
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+const ALL: &str =
+    "{% for s in services() %}{% for i in service(s.name) %}{{ i.id }} {% endfor %}{% endfor %};";
+
+impl World {
+    /// Runs a renderer until it has written `text` and saved its data.
+    async fn keep_until(&self, text: &str) {
+        let (signal, signals) = mpsc::unbounded_channel();
+        let stop = async {
+            self.until("out", text).await;
+            signal.send(Signal::SIGTERM).expect("the renderer runs");
+        };
+        let line = [&self.path("in"), &self.path("out"), "--debounce", "1ms"];
+        tokio::join!(self.run(&line, signals), stop).0.0.expect("the agent responds");
+    }
+
+    /// Replaces the agent with one that knows only its own host.
+    fn reboot(&mut self, state: CatalogState) {
+        self.agent = TestAgent::start();
+        self.agent.world().edit(|builder| builder.set_catalog_state(state, Vec::new()));
+    }
+
+    fn add(&self, node: &str, id: &str, name: &str, is_writer: bool) {
+        let mut record = service_record(id, name, &[], 80);
+        record.meta.insert(SINGLE_WRITER_KEY.to_owned(), is_writer.to_string());
+        self.agent.world().service(node, record);
+    }
+}
+
+#[tokio::test]
+async fn unknown_names_keep_their_instances_and_known_ones_follow_the_catalog() {
+    for seed in shoal_testkit::seeds(0..30) {
+        let mut random = SmallRng::seed_from_u64(seed);
+        let mut world = World::new(ALL);
+        let services = ["a", "b", "c", "d"]
+            .map(|name| (name, ["n1", "n2"][random.random_range(0..2)], random.random_bool(0.3)));
+        for (name, node, is_writer) in services {
+            world.add(node, name, name, is_writer);
+        }
+        world.keep_until("a b c d w0 ;").await;
+
+        world.reboot(CatalogState::CutOff);
+        let mut expected = String::new();
+        for (name, node, is_writer) in services {
+            let is_known = random.random_bool(0.4);
+            if is_known {
+                world.add("n1", &format!("new-{name}"), name, is_writer);
+            }
+            match (is_writer, is_known, node) {
+                (false, true, _) => expected += &format!("new-{name} "),
+                (false, false, "n2") => expected += &format!("{name} "),
+                _ => {}
+            }
+        }
+        for _ in 0..2 {
+            let (exit, printed) = world.once(&[]).await;
+            assert!(
+                exit == Exit::No && printed.contains("shoal join --stop-waiting"),
+                "seed {seed}: {printed}"
+            );
+            assert_eq!(world.read("out"), format!("{expected}w0 ;"), "seed {seed}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn every_form_of_lookup_keeps_its_rows() {
+    for rows in [
+        "service('db', tag='main')",
+        "service('main.db')",
+        "service('db', node='n2')",
+        "service('web', monitor=true)",
+        "service('web|passing')",
+        "(service('web') or service('spare'))",
+        "nodes()[1:]",
+    ] {
+        let mut world = World::new(&format!("{{{{ {rows}|length }}}} {{{{ service('db')[0].id }}}}"));
+        world.agent.world().service("n2", service_record("main", "db", &["main"], 80));
+        world.keep_until("1 main").await;
+
+        world.reboot(CatalogState::CutOff);
+        world.add("n1", "replica", "db", false);
+        assert_eq!((world.once(&[]).await.0, world.read("out").as_str()), (Exit::No, "1 replica"), "{rows}");
+    }
+}
+
+#[tokio::test]
+async fn whole_file_stays_unless_its_instances_were_saved() {
+    for (file, text) in [(".out.instances", "{"), ("out", "edited"), ("in", "{{ service('other') }}")] {
+        let mut world = World::new(ALL);
+        world.keep_until("w0 ;").await;
+        world.write(file, text);
+        let before = world.read("out");
+
+        world.reboot(CatalogState::CutOff);
+        world.add("n1", "a", "a", false);
+        let (exit, printed) = world.once(&[]).await;
+        assert!(exit == Exit::No && printed.contains("remains unchanged"), "{file}: {printed}");
+        assert_eq!(world.read("out"), before, "{file}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_running_renderer_creates_a_file_with_unknown_names() {
+    let mut world = World::new(ALL);
+    world.reboot(CatalogState::CutOff);
+    assert_eq!((world.once(&[]).await.0, world.read("out").as_str()), (Exit::No, ""));
+    world.keep_until(";").await;
+    world.add("n1", "a", "a", false);
+    world.keep_until("a ;").await;
+}
+
+#[tokio::test]
+async fn agent_that_knows_enough_renders_absent_names_but_fails_for_an_unconfirmed_writer() {
+    for state in [CatalogState::Restored, CatalogState::Partial] {
+        let mut world = World::new(ALL);
+        world.keep_until("w0 ;").await;
+        world.reboot(state);
+        assert_eq!((world.once(&[]).await.0, world.read("out").as_str()), (Exit::Done, ";"));
+
+        world.add("n1", "a", "a", false);
+        world.add("n1", "db", "db", true);
+        let (exit, printed) = world.once(&[]).await;
+        assert_eq!((exit, world.read("out").as_str()), (Exit::No, "a ;"));
+        assert!(printed.contains("single writer of service(\"db\")"), "{printed}");
+    }
+}

@@ -1,0 +1,39 @@
+//! What an agent without its cluster's catalog cannot tell a template.
+
+use super::table::{TemplateData, TemplateInstance};
+use crate::client::Status;
+use crate::model::CatalogState;
+use serde::Deserialize;
+
+/// Ends every message about a gap.
+pub(super) const GAP_ADVICE: &str =
+    "see `shoal doctor`, and run `shoal join --stop-waiting` if the missing hosts are gone for good";
+
+/// The fields of the agent's status that change what a response means.
+#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub(super) struct CatalogGaps {
+    pub(super) node: String,
+    pub(super) cut_off: bool,
+    catalog_state: String,
+    unconfirmed_writers: Vec<String>,
+}
+
+impl CatalogGaps {
+    /// Older agents lack some of the fields, and so report no gaps.
+    pub(super) fn of(status: &Status) -> Self {
+        Self::deserialize(&status.all).unwrap_or_default()
+    }
+
+    /// Whether the agent still waits for other hosts. No event reports the end of that wait.
+    pub(super) fn may_change(&self) -> bool {
+        CatalogState::from_name(&self.catalog_state).is_some_and(|state| !state.is_confirmed())
+    }
+
+    /// Whether `data` has no usable instance because the agent cannot confirm the service's single writer.
+    pub(super) fn hides_writer(&self, data: &TemplateData) -> bool {
+        let TemplateData::Instances(rows, _) = data else { return false };
+        rows.first().is_some_and(|row| self.unconfirmed_writers.contains(&row.service.to_lowercase()))
+            && !rows.iter().any(TemplateInstance::is_usable)
+    }
+}
