@@ -106,7 +106,7 @@ tests:
               service: "ledger"
             exp_annotations:
               summary: "The service ledger in shoal is on a standby"
-              description: "No instance with priority 0 is usable, so callers get a standby. Run shoal history to find the cause."
+              description: "No primary is usable, so callers get a standby. Run shoal history to find the cause."
               runbook_url: "docs/alerts.md#shoalserviceonstandby"
   - name: ShoalServiceDegraded
     interval: 1m

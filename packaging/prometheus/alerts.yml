@@ -40,7 +40,7 @@ groups:
           severity: warning
         annotations:
           summary: "The service {{ $labels.service }} in {{ $labels.job }} is on a standby"
-          description: "No instance with priority 0 is usable, so callers get a standby. Run shoal history to find the cause."
+          description: "No primary is usable, so callers get a standby. Run shoal history to find the cause."
           runbook_url: "docs/alerts.md#shoalserviceonstandby"
       - alert: ShoalServiceDegraded
         expr: |

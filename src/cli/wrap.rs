@@ -6,14 +6,14 @@
 
 use super::Exit;
 use super::heartbeat::Heartbeat;
-use super::hold::Hold;
+use super::hold::{CommandEnd, Hold};
 use super::job::ChildJob;
 use super::place::{AddressArgument, warn_of_dns};
 use crate::client::Client;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::follow::exit::describe_exit;
-use nix::sys::signal::Signal;
+use nix::sys::signal::{SigSet, Signal};
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::pin::{Pin, pin};
@@ -47,7 +47,7 @@ pub(super) async fn run_command(
     let mut job = match ChildJob::start(command) {
         Ok(job) => job,
         Err(e) => {
-            held.release(&format!("cannot run {program}: {e}"), output).await;
+            held.release(CommandEnd::Crashed, &format!("cannot run {program}: {e}"), output).await;
             let hint = if program.contains(' ') { "; omit the quotes, or write -- sh -c '...'" } else { "" };
             output.error(format_args!("cannot run {program}: {e}{hint}"));
             let code = if e.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
@@ -56,6 +56,7 @@ pub(super) async fn run_command(
     };
     let (note, mut notes) = mpsc::unbounded_channel();
     let (stop, stopped) = oneshot::channel();
+    let mut received = SigSet::empty();
     let ended = {
         let mut keeping = pin!(held.keep(stopped, note));
         // The signal to forward when the drain time is over.
@@ -78,6 +79,7 @@ pub(super) async fn run_command(
                     job.signal(signal);
                 }
                 Some(signal) = signals.recv() => {
+                    received.add(signal);
                     let ends = matches!(signal, Signal::SIGINT | Signal::SIGTERM);
                     if ends && !std::mem::replace(&mut drained, true) {
                         held.begin_drain(output).await;
@@ -96,9 +98,28 @@ pub(super) async fn run_command(
         ended
     };
     let how = ended.as_ref().map_or_else(ToString::to_string, |status| describe_exit(*status));
-    held.release(&format!("its process stopped: {how}"), output).await;
+    // systemd signals both processes, and the command may react first.
+    while let Ok(signal) = signals.try_recv() {
+        received.add(signal);
+    }
+    let end = ended.as_ref().map_or(CommandEnd::Crashed, |status| end_of(exit_code(*status), received));
+    held.release(end, &format!("its process stopped: {how}"), output).await;
     let status = ended.map_err(|e| CliFailure::no(format!("cannot wait for {program}: {e}")))?;
     Ok(Exit::Command(exit_code(status)))
+}
+
+/// `received` has the signals that this process got. Ctrl-C and `kill` can also reach the command directly. SIGHUP and SIGQUIT
+/// only make many servers reload or dump their threads, so they excuse no later crash.
+fn end_of(code: u8, received: SigSet) -> CommandEnd {
+    let died_of = |signal: Signal| i32::from(code) == 128 + signal as i32;
+    let was_stopped = [Signal::SIGINT, Signal::SIGTERM]
+        .into_iter()
+        .any(|signal| received.contains(signal) || died_of(signal));
+    if code == 0 || was_stopped || received.iter().any(died_of) {
+        CommandEnd::Intended
+    } else {
+        CommandEnd::Crashed
+    }
 }
 
 fn exit_code(status: ExitStatus) -> u8 {
@@ -151,6 +172,25 @@ mod tests {
         assert!(count >= 3, "{count} heartbeats");
         assert_eq!(agent.asked("PUT /v1/agent/service/deregister/web"), 1);
         assert_eq!(agent.local().services.len(), 0);
+    }
+
+    #[test]
+    fn only_a_failure_that_nobody_asked_for_is_a_crash() {
+        use Signal::{SIGHUP, SIGTERM};
+        let end = |code, signal: Option<Signal>| end_of(code, signal.into_iter().collect());
+        for (code, signal) in [
+            (0, None),
+            (130, None),
+            (143, None),
+            (1, Some(SIGTERM)),
+            (137, Some(SIGTERM)),
+            (129, Some(SIGHUP)),
+        ] {
+            assert_eq!(end(code, signal), CommandEnd::Intended, "{code} {signal:?}");
+        }
+        for (code, signal) in [(1, None), (137, None), (139, None), (139, Some(SIGHUP))] {
+            assert_eq!(end(code, signal), CommandEnd::Crashed, "{code} {signal:?}");
+        }
     }
 
     #[tokio::test]

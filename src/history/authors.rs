@@ -92,7 +92,9 @@ impl ChangeTarget {
             HolderCommand::Claim(claim) => {
                 Some(Self::Holder(claim.service.service.name.as_str().to_lowercase()))
             }
-            HolderCommand::Release(number) => held(*number).map(Self::Instance),
+            HolderCommand::Release(number) | HolderCommand::Crash(number) => {
+                held(*number).map(Self::Instance)
+            }
             HolderCommand::Earlier(command) => Some(Self::of_command(command)),
         }
     }

@@ -64,7 +64,9 @@ impl PendingCommand {
             HolderCommand::Claim(claim) if holders::is_heartbeat(state, claim) => DiskNeed::Never,
             // A server has to be able to restart on a host whose disk is full.
             HolderCommand::Claim(claim) if !holders::is_for_known_instance(state, claim) => DiskNeed::Always,
-            HolderCommand::Claim(_) | HolderCommand::Release(_) => DiskNeed::IfPossible,
+            HolderCommand::Claim(_) | HolderCommand::Release(_) | HolderCommand::Crash(_) => {
+                DiskNeed::IfPossible
+            }
         };
         Self::Holder(request, need)
     }
@@ -81,9 +83,12 @@ impl PendingCommand {
     pub(super) fn withdrawal(&self) -> Option<SavedWithdrawal> {
         match self {
             Self::Local(command, _) => SavedWithdrawal::of(command),
-            Self::Holder(HolderRequest { command: HolderCommand::Release(number), .. }, _) => {
-                Some(SavedWithdrawal::HolderExit(*number))
-            }
+            Self::Holder(
+                HolderRequest {
+                    command: HolderCommand::Release(number) | HolderCommand::Crash(number), ..
+                },
+                _,
+            ) => Some(SavedWithdrawal::HolderExit(*number)),
             Self::NewState(..) | Self::Holder(..) => None,
         }
     }

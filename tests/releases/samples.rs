@@ -32,6 +32,7 @@ pub(crate) const FILES: &[&str] = &[
     "callers",
     "history",
     "vanished",
+    "lost-primaries",
 ];
 
 /// The subdirectory of a release with its [`outage_samples`].

@@ -285,6 +285,13 @@ impl Claimant {
         self.client.exchange(Method::DELETE, &self.path, Bytes::new()).await.map(drop)
     }
 
+    /// Like [`Self::release_because`], for a process that has failed. Agents before 0.5.0 ignore the difference.
+    #[doc(hidden)]
+    pub async fn release_after_crash(&self, reason: &str) -> Result<(), Error> {
+        let path = format!("{}?crashed=true&reason={}", self.path, super::calls::encode(reason));
+        self.client.exchange(Method::DELETE, &path, Bytes::new()).await.map(drop)
+    }
+
     /// Like [`Self::release`], with a reason for the agent's history.
     pub async fn release_because(&self, reason: &str) -> Result<(), Error> {
         let path = format!("{}?reason={}", self.path, super::calls::encode(reason));

@@ -102,10 +102,13 @@ impl Call {
         let requests = self.app.holder_requests.get().ok_or_else(not_supported)?;
         let (reply, answer) = oneshot::channel();
         let held = |number| Some(self.app.view.load().local().holdings().of_holder(number)?.0.to_string());
-        let reason = matches!(command, HolderCommand::Release(_)).then(|| match self.query.get("reason") {
-            "" => "its holder ended",
-            given => given,
-        });
+        let reason =
+            matches!(command, HolderCommand::Release(_) | HolderCommand::Crash(_)).then(|| {
+                match self.query.get("reason") {
+                    "" => "its holder ended",
+                    given => given,
+                }
+            });
         let pending = self.expect_change(|| ChangeTarget::of_holder(&command, held), reason);
         let exchange = async {
             requests.send(HolderRequest { command, reply }).await.ok()?;
@@ -244,7 +247,12 @@ fn refuse_copy(claim: &HolderClaim, local: &LocalState) -> Result<(), Failure> {
 
 async fn release(call: Call) -> HandlerResult {
     let (number, id) = call.named_holder()?;
-    let response = call.ask_for_holder(HolderCommand::Release(number)).await?;
+    let command = match call.query.get("crashed") {
+        "" | "false" => HolderCommand::Release(number),
+        "true" => HolderCommand::Crash(number),
+        other => return Err(Failure::bad(format!("Invalid crashed={other:?}: expected true or false"))),
+    };
+    let response = call.ask_for_holder(command).await?;
     if let Some(id) = id {
         access::changed(call.caller, "deregister service", id.as_str());
     }

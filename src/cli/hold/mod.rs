@@ -34,6 +34,14 @@ const NOT_IN_TIME: &str = "the agent has not saved it in time; its disk may hang
 /// Pause after a failed attempt to find the instance again.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// Whether the end of a command should alert anybody.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CommandEnd {
+    /// It has succeeded, or was asked to stop.
+    Intended,
+    Crashed,
+}
+
 /// The instance that this command keeps registered.
 pub(super) struct Hold {
     client: Client,
@@ -166,11 +174,12 @@ impl Hold {
     }
 
     /// `reason` is for the agent's history.
-    pub(super) async fn release(&self, reason: &str, output: &mut Output<'_>) {
+    pub(super) async fn release(&self, end: CommandEnd, reason: &str, output: &mut Output<'_>) {
         // An earlier response may have left one.
         self.client.take_warning();
         let released = match self.earlier_instance() {
             Some(instance) => instance.release().await,
+            None if end == CommandEnd::Crashed => self.claimant.release_after_crash(reason).await,
             None => self.claimant.release_because(reason).await,
         };
         print_warning(&self.client, output);

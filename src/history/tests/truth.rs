@@ -62,7 +62,8 @@ fn promotion_is_no_failover() {
         bench.builder.put_service(key("n1"), PackedService::new(&record));
         bench.record();
     }
-    assert_eq!(lines(&bench).last_chunk().unwrap(), &["is now returned", "is healthy"]);
+    let demoted = "is no longer returned, because it is a standby, and an instance with a lower priority number is usable";
+    assert_eq!(lines(&bench).last_chunk().unwrap(), &[demoted, "is now returned"]);
 }
 
 #[test]

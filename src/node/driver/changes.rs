@@ -24,7 +24,7 @@ pub(super) fn confirm(
             log_holder(&command, before, agent);
             let standing = match &command {
                 HolderCommand::Claim(claim) => holders::standing(agent.local(), claim),
-                HolderCommand::Release(_) | HolderCommand::Earlier(_) => None,
+                HolderCommand::Release(_) | HolderCommand::Crash(_) | HolderCommand::Earlier(_) => None,
             };
             answer_later(reply, Ok(HolderResponse { standing, unsaved }))
         }
@@ -51,11 +51,13 @@ fn log_holder(command: &HolderCommand, before: &LocalState, agent: &Agent) {
                 Some(_) => {}
             }
         }
-        HolderCommand::Release(number) => match before.holdings().of_holder(*number) {
-            Some((id, _)) if after.services.contains_key(id) => tracing::info!(%id, "a holder exited"),
-            Some((id, _)) => tracing::info!(%id, "deregistered"),
-            None => {}
-        },
+        HolderCommand::Release(number) | HolderCommand::Crash(number) => {
+            match before.holdings().of_holder(*number) {
+                Some((id, _)) if after.services.contains_key(id) => tracing::info!(%id, "a holder exited"),
+                Some((id, _)) => tracing::info!(%id, "deregistered"),
+                None => {}
+            }
+        }
     }
 }
 

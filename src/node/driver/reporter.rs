@@ -140,8 +140,8 @@ impl StateReporter {
         let is_new = mirror.is_dirty();
         mirror.publish();
         let observations = mirror.take_observations();
-        self.vanished_file.iter().for_each(|file| file.follow(mirror.vanished()));
-        if !mirror.vanished().is_empty() {
+        self.vanished_file.iter().for_each(|file| file.follow(mirror.vanished(), mirror.lost_primaries()));
+        if !mirror.vanished().is_empty() || !mirror.lost_primaries().is_empty() {
             // They expire with a status, which a node without peers would not publish.
             self.schedule.mark_stale();
         }

@@ -151,10 +151,10 @@ impl BoundNode {
         let key_watch = KeyWatch::new(plan.decision.notes, unreached);
         let key_status = key_watch.status();
         let diagnostics = DiagnosticQueue::new(plan.moved_from, plan.transition.as_ref(), runtime.clone());
-        let vanished_file = setup.data_dir.as_deref().map(|dir| {
-            builder.restore_vanished(VanishedFile::load(dir, &identity.cluster));
-            VanishedFile::start(dir.to_owned(), identity.cluster.clone(), builder.vanished().clone(), runtime)
-        });
+        let vanished_file = setup
+            .data_dir
+            .as_deref()
+            .map(|dir| VanishedFile::start(dir.to_owned(), identity.cluster.clone(), &mut builder, runtime));
         let publisher = Publisher::new(builder, setup.withdraw_max);
         let mut reporter = StateReporter::new(publisher, key_watch, identity.name.key(), now);
         reporter.set_clock(started_unix_ms);

@@ -14,6 +14,8 @@ pub enum HolderCommand {
     Claim(Box<HolderClaim>),
     /// The holder with this number has exited.
     Release(u64),
+    /// The same for a process that has failed, so that its service does not count as deregistered.
+    Crash(u64),
     /// A request of a client of an earlier release that names a holder.
     Earlier(LocalCommand),
 }

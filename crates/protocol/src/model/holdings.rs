@@ -226,7 +226,8 @@ pub struct Holdings {
     by_lapse: OrdSet<(Instant, InstanceId)>,
     entries: usize,
     dismissals: Arc<VecDeque<Dismissal>>,
-    released: Arc<VecDeque<u64>>,
+    /// The number of each, and whether it crashed.
+    released: Arc<VecDeque<(u64, bool)>>,
     /// The definition files as they were last read.
     files: Option<Arc<FileDefinitions>>,
 }
@@ -297,12 +298,17 @@ impl Holdings {
 
     /// Whether this holder was released lately.
     pub fn is_released(&self, number: u64) -> bool {
-        self.released.contains(&number)
+        self.released.iter().any(|(released, _)| *released == number)
+    }
+
+    /// Whether this holder was released lately because its process had failed.
+    pub fn has_crashed(&self, number: u64) -> bool {
+        self.released.contains(&(number, true))
     }
 
     /// Remembers that a holder was released.
-    pub fn add_released(&mut self, number: u64) {
-        push_bounded(Arc::make_mut(&mut self.released), number, RELEASED_MAX);
+    pub fn add_released(&mut self, number: u64, has_crashed: bool) {
+        push_bounded(Arc::make_mut(&mut self.released), (number, has_crashed), RELEASED_MAX);
     }
 
     /// The instances of the definition files, including those that an operator has deregistered since.

@@ -7,9 +7,9 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ServiceHealth {
-    /// They get instances with priority 0, and no instance has a problem.
+    /// They get primaries, and no instance has a problem.
     Healthy,
-    /// They get instances with priority 0, but some instance has a problem.
+    /// They get primaries, but some instance has a problem.
     Degraded,
     /// All usable instances have a priority above 0.
     Standby,

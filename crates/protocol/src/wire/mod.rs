@@ -8,6 +8,8 @@ pub mod accusation;
 pub mod callers;
 pub mod codec;
 pub mod coordinate;
+#[doc(hidden)]
+pub mod crash_list;
 pub mod datagram;
 pub mod exam;
 pub mod frame;

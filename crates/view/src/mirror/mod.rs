@@ -14,7 +14,7 @@ use crate::view::{
     AgentStatus, LastResorts, LinkedCluster, Observation, ObservationScope, ReplacedRecord, Value,
     ViewBuilder,
 };
-use crate::wire::{large, query, record, value};
+use crate::wire::{crash_list, large, query, record, value};
 use imbl::ordmap::DiffItem;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -103,6 +103,10 @@ impl Mirror {
                     None => self.builder.delete_check(owner, id),
                 }
             }
+            EntryKey::Unknown(crash_list::CRASH_LIST_KIND, _) => {
+                let list = found.and_then(|(_, _, entry)| entry.raw_body()).unwrap_or_default();
+                self.builder.note_late_crashes(owner, &|id| crash_list::contains(list, id));
+            }
             EntryKey::Unknown(..) => {
                 if let Some(id) = large::service_of(key) {
                     return self.service(agent, owner, &id);
@@ -125,7 +129,12 @@ impl Mirror {
         match agent.service(owner, id) {
             ServiceState::Whole(service) => self.builder.put_service(owner, service),
             ServiceState::Absent => {
+                let crashes =
+                    agent.packed_entry(owner, &crash_list::key()).and_then(|(_, _, entry)| entry.raw_body());
                 match agent.inspect().generation_without(owner, &EntryKey::Service(id.clone())) {
+                    _ if crashes.is_some_and(|list| crash_list::contains(list, id.as_str())) => {
+                        self.builder.remove_crashed(owner, id)
+                    }
                     Some(generation) => self.builder.lose_service(owner, id, generation),
                     None => self.builder.remove_service(owner, id),
                 }
@@ -234,6 +243,12 @@ impl Mirror {
     #[doc(hidden)]
     pub const fn vanished(&self) -> &crate::view::VanishedServices {
         self.builder.vanished()
+    }
+
+    /// See [`ViewBuilder::lost_primaries`].
+    #[doc(hidden)]
+    pub const fn lost_primaries(&self) -> &crate::view::LostPrimaries {
+        self.builder.lost_primaries()
     }
 
     /// Sets the keys that the agent has failed to save.

@@ -49,8 +49,8 @@ pub struct ViewBuilder {
     hosts: census::HostCounts,
     /// The members that have failed.
     failed: BTreeSet<Folded>,
-    /// The services that have lost their last instance since the last publish. `None` if vanished services are ignored.
-    emptied: Option<BTreeMap<Folded, vanished::LastInstance>>,
+    /// `None` if vanished services are ignored.
+    removals: Option<vanished::InstanceRemovals>,
     shared: Arc<ArcSwap<View>>,
     wake: watch::Sender<u64>,
     catalog_state: watch::Sender<CatalogState>,
@@ -88,7 +88,7 @@ impl ViewBuilder {
             limit: WithdrawalLimit::default(),
             hosts: census::HostCounts::default(),
             failed: BTreeSet::new(),
-            emptied: Some(BTreeMap::new()),
+            removals: Some(vanished::InstanceRemovals::default()),
             shared,
             wake,
             catalog_state,
@@ -348,8 +348,9 @@ impl ViewBuilder {
         }
         let published = self.shared.load_full();
         self.update_vetoes(&published);
-        self.update_health(&published);
+        let recounted = self.update_standings(&published);
         self.update_vanished(&published);
+        self.update_health(recounted, &published);
         self.update_census();
         if self.visible {
             self.next.index += 1;

@@ -74,12 +74,20 @@ impl InstanceStanding {
 }
 
 /// The instances of a service, by their standing.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct StandingCounts {
     all: [u32; STANDINGS.len()],
-    /// Those with priority 0, and how many of them are usable.
-    primaries: u32,
-    usable_primaries: u32,
+    /// Priority 0 has a field of its own, so that most services need no allocation.
+    zero: PriorityCount,
+    /// The other registered priorities, in ascending order.
+    above_zero: Vec<PriorityCount>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct PriorityCount {
+    priority: u16,
+    registered: u32,
+    usable: u32,
 }
 
 impl StandingCounts {
@@ -88,11 +96,37 @@ impl StandingCounts {
         let standing = InstanceStanding::of(node, instance);
         let apply = |count: &mut u32| *count = count.wrapping_add_signed(change);
         apply(&mut self.all[standing as usize]);
-        if instance.record.priority() == 0 {
-            apply(&mut self.primaries);
-            if standing.is_usable() {
-                apply(&mut self.usable_primaries);
-            }
+        let level = self.level_mut(instance.record.priority());
+        apply(&mut level.registered);
+        if standing.is_usable() {
+            apply(&mut level.usable);
+        }
+        if level.registered == 0 {
+            self.above_zero.retain(|level| level.registered > 0);
+        }
+    }
+
+    fn level_mut(&mut self, priority: u16) -> &mut PriorityCount {
+        if priority == 0 {
+            return &mut self.zero;
+        }
+        let position = self.above_zero.partition_point(|level| level.priority < priority);
+        if self.above_zero.get(position).is_none_or(|level| level.priority != priority) {
+            self.above_zero.insert(position, PriorityCount { priority, ..PriorityCount::default() });
+        }
+        &mut self.above_zero[position]
+    }
+
+    pub(super) fn lowest_priority(&self) -> Option<u16> {
+        if self.zero.registered > 0 { Some(0) } else { Some(self.above_zero.first()?.priority) }
+    }
+
+    /// Where priorities differ, the lowest marks the primaries. If all instances have one priority above 0, they are standbys.
+    fn primaries(&self, lost_priority: Option<u16>) -> PriorityCount {
+        match (lost_priority, &self.above_zero[..]) {
+            (Some(priority), _) => PriorityCount { priority, ..PriorityCount::default() },
+            (None, [lowest, _, ..]) if self.zero.registered == 0 => *lowest,
+            (None, _) => self.zero,
         }
     }
 
@@ -105,14 +139,14 @@ impl StandingCounts {
     }
 
     /// With a single writer, all other instances are expected to fail their check.
-    pub(super) fn health(&self, has_single_writer: bool) -> ServiceHealth {
+    pub(super) fn health(&self, has_single_writer: bool, lost_priority: Option<u16>) -> ServiceHealth {
         use InstanceStanding::{Conflict, Critical, HostFailed, LastResort, Passing};
         let has_failures = self.of(Critical) + self.of(HostFailed) + self.of(LastResort) > 0;
         match self.usable() {
             _ if self.of(Conflict) > 0 => ServiceHealth::Conflict,
             0 if self.of(LastResort) > 0 => ServiceHealth::LastResort,
             0 => ServiceHealth::Unavailable,
-            _ if self.usable_primaries == 0 => ServiceHealth::Standby,
+            _ if self.primaries(lost_priority).usable == 0 => ServiceHealth::Standby,
             usable if usable > self.of(Passing) || (has_failures && !has_single_writer) => {
                 ServiceHealth::Degraded
             }
@@ -144,7 +178,23 @@ pub struct VanishedService {
 /// The vanished services by their lower-case names. A clone shares its memory until they change.
 pub type VanishedServices = Arc<BTreeMap<Folded, VanishedService>>;
 
+/// A service's last primary, which is gone without a deregistration. Its priority is lower than any that is registered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LostPrimary {
+    /// Its priority.
+    pub priority: u16,
+    /// When this agent noticed, in milliseconds since 1970.
+    pub since_unix_ms: u64,
+}
+
+/// The lost primaries by the lower-case names of their services. A clone shares its memory until they change.
+pub type LostPrimaries = Arc<BTreeMap<Folded, LostPrimary>>;
+
 impl View {
+    pub(super) fn lost_priority(&self, service: &str) -> Option<u16> {
+        self.lost_primaries.get(&*super::folded(service)).map(|lost| lost.priority)
+    }
+
     /// The health of a service, and since when it has had it. `None` if the service neither exists nor has vanished.
     #[doc(hidden)]
     pub fn health(&self, service: &str) -> Option<(ServiceHealth, u64)> {
@@ -177,7 +227,7 @@ impl View {
             Some(service) => (
                 service.name.to_string(),
                 self.explain_health(name, health, &service.standings),
-                service.standings,
+                service.standings.clone(),
             ),
             None => {
                 let vanished = self.vanished.get(&*super::folded(name))?;
@@ -221,10 +271,12 @@ impl View {
                 format!("no instance is usable: {counts}")
             }
             ServiceHealth::LastResort => format!("nobody can check the instances that callers get: {counts}"),
-            ServiceHealth::Standby if counts.primaries == 0 => {
-                format!("no instance with priority 0 is registered: {counts}")
+            ServiceHealth::Standby => {
+                let PriorityCount { priority, registered, .. } =
+                    counts.primaries(self.lost_priority(service));
+                let state = if registered == 0 { "registered" } else { "usable" };
+                format!("no instance with priority {priority} is {state}: {counts}")
             }
-            ServiceHealth::Standby => format!("no instance with priority 0 is usable: {counts}"),
             ServiceHealth::Healthy if has_single_writer => {
                 format!("the writer is {}", named(InstanceStanding::is_usable))
             }

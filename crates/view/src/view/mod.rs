@@ -54,7 +54,7 @@ pub use builder::{LastResorts, ViewBuilder, WITHDRAW_MAX};
 #[doc(hidden)]
 pub use events::{EventName, Observation, ObservationScope, ReplacedRecord};
 #[doc(hidden)]
-pub use health::{VANISHED_FOR_MS, VanishedService, VanishedServices};
+pub use health::{LostPrimaries, LostPrimary, VANISHED_FOR_MS, VanishedService, VanishedServices};
 pub use keyed::{ById, ByPlace, Checks, IdSet, PlaceSet};
 pub use linked::LinkedCluster;
 pub use log::{CHANGES_MAX, Change, ChangeKind, ChangeLog};
@@ -209,6 +209,7 @@ pub struct View {
     nodes_gone: Gone,
     services_gone: Gone,
     vanished: VanishedServices,
+    lost_primaries: LostPrimaries,
     nodes_index: u64,
     services_index: u64,
     catalog_index: u64,
@@ -261,6 +262,7 @@ impl View {
             nodes_gone: Gone::new(seed),
             services_gone: Gone::new(seed),
             vanished: VanishedServices::default(),
+            lost_primaries: LostPrimaries::default(),
             nodes_index: seed,
             services_index: seed,
             catalog_index: seed,

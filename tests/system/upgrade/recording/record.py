@@ -28,7 +28,7 @@ FORMER_NAME = "web-0"
 CLUSTER = "prod"
 # A migration whose deadline has passed.
 MIGRATION = 'former_cluster = "staging"\nformer_until = "2020-03-01T18:00:00Z"\n'
-OUTAGE_FILES = ("members", "catalog", "reserve", "vanished")
+OUTAGE_FILES = ("members", "catalog", "reserve", "vanished", "lost-primaries")
 TESTS = ROOT / "tests"
 
 

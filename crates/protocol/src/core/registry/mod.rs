@@ -85,7 +85,7 @@ pub(crate) fn dry_run_holder(
             validate(&local::holders::showing(&after, claim.number, now))?;
         }
         HolderCommand::Earlier(_) => validate(&after)?,
-        HolderCommand::Claim(_) | HolderCommand::Release(_) => {}
+        HolderCommand::Claim(_) | HolderCommand::Release(_) | HolderCommand::Crash(_) => {}
     }
     Ok(after)
 }
@@ -130,6 +130,9 @@ impl LocalRegistry {
         // disk.
         let mut is_news = changes.has_new_facts;
         for key in changes.entries {
+            if let EntryKey::Service(id) = &key {
+                publication::update_crash_list(id, changes.crashed.contains(id), table, cx);
+            }
             is_news |= self.publish(&key, table, cx);
             if let EntryKey::Check(id) = &key {
                 let is_outdated = self.newer_output(id, table.catalog(), cx).is_some();

@@ -6,11 +6,11 @@ use crate::core::context::Cx;
 use crate::core::replica::OwnTable;
 use crate::core::replica::catalog::Catalog;
 use crate::model::{
-    CheckId, CheckRecord, CheckStatus, Entry, EntryKey, Extensions, LocalCheck, ServiceRecord,
+    CheckId, CheckRecord, CheckStatus, Entry, EntryKey, Extensions, InstanceId, LocalCheck, ServiceRecord,
     is_version_before, shorten_output, without_passwords,
 };
 use crate::wire::large::{self, Split};
-use crate::wire::record;
+use crate::wire::{crash_list, record};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -144,6 +144,15 @@ impl LocalRegistry {
             record.output = known.output;
         }
         record
+    }
+}
+
+/// Call this before the instance is written or deleted, so that a reader of any prefix of the writes knows why.
+pub(super) fn update_crash_list(id: &InstanceId, has_crashed: bool, table: &mut OwnTable<'_>, cx: &mut Cx) {
+    let known = table.catalog().bytes(cx.own.key(), &crash_list::key()).unwrap_or_default();
+    if crash_list::contains(known, id.as_str()) != has_crashed {
+        let body = crash_list::updated(known, id.as_str(), has_crashed);
+        table.tell(crash_list::key(), if body.is_empty() { None } else { Some(Bytes::from(body)) }, cx);
     }
 }
 

@@ -34,6 +34,8 @@ pub(super) struct Registrations {
 /// What a new state changes.
 #[derive(Debug, Default)]
 pub(super) struct RegistrationDelta {
+    /// The instances that were removed because their last holder crashed.
+    pub(super) crashed: Vec<crate::model::InstanceId>,
     /// The catalog entries that may differ, in the order in which to write them.
     pub(super) entries: Vec<EntryKey>,
     /// Checks whose last run has to end.
@@ -102,6 +104,12 @@ impl Registrations {
         for item in before.services.diff(&self.state.services) {
             changes.entries.push(EntryKey::Service(changed_key(&item).clone()));
             of.insert(Some(changed_key(&item).clone()));
+            if let DiffItem::Remove(id, _) = item
+                && let Some(holding) = old.get(id.as_str())
+                && holding.holders.iter().any(|holder| new.has_crashed(holder.number))
+            {
+                changes.crashed.push(id.clone());
+            }
         }
         let mut redefined: Vec<(CheckId, Option<Arc<LocalCheck>>)> = Vec::new();
         for item in before.checks.diff(&self.state.checks) {

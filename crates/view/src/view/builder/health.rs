@@ -17,12 +17,13 @@ const SHORT_LIFE_MS: u64 = 24 * 3_600_000;
 const ATTENTION_MS: u64 = 5 * 60_000;
 
 impl ViewBuilder {
-    pub(super) fn update_health(&mut self, published: &View) {
+    /// Returns the services whose instances were counted again.
+    pub(super) fn update_standings(&mut self, published: &View) -> Vec<Folded> {
         let mut changed: BTreeMap<Folded, StandingCounts> = BTreeMap::new();
         let mut count = |node: &Node, instance: &Instance, change: i32| {
             let name = folded(instance.record.name());
             if !changed.contains_key(&*name) {
-                let before = published.service(&name).map(|service| service.standings);
+                let before = published.service(&name).map(|service| service.standings.clone());
                 changed.insert(Folded::from(&*name), before.unwrap_or_default());
             }
             changed.get_mut(&*name).expect("it was just inserted").count(node, instance, change);
@@ -35,13 +36,35 @@ impl ViewBuilder {
                 instances_apart(node, other).for_each(|instance| count(node, instance, change));
             }
         }
+        let mut names = Vec::new();
         for (name, standings) in changed {
             let Some(service) = self.next.services.get_mut(&name).map(Arc::make_mut) else { continue };
-            let health = standings.health(service.single_writers > 0);
+            let lowest = standings.lowest_priority();
+            service.standings = standings;
+            if self.next.lost_priority(&name) >= lowest {
+                self.forget_lost_primary(&name);
+            }
+            names.push(name);
+        }
+        names
+    }
+
+    /// Updates the health of these services, and of those whose lost primary has changed.
+    pub(super) fn update_health(&mut self, mut names: Vec<Folded>, published: &View) {
+        let (old, new) = (&published.lost_primaries, &self.next.lost_primaries);
+        if !Arc::ptr_eq(old, new) {
+            names.extend(
+                old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).cloned(),
+            );
+        }
+        for name in names {
+            let lost_priority = self.next.lost_priority(&name);
+            let Some(service) = self.next.services.get_mut(&name).map(Arc::make_mut) else { continue };
+            let health = service.standings.health(service.single_writers > 0, lost_priority);
             let unchanged = published.service(&name).filter(|before| before.health == health);
             let since_ms = unchanged.map_or(self.unix_ms, |before| before.health_since_ms);
-            (service.standings, service.health, service.health_since_ms) = (standings, health, since_ms);
-            // Only time has changed it, because a host counts as gone.
+            (service.health, service.health_since_ms) = (health, since_ms);
+            // No instance has changed: a host counts as gone, or a lost primary has begun or ceased to count.
             if unchanged.is_none() && !self.touched.contains(&Touched::Service(name.clone())) {
                 let stamp = self.stamp();
                 self.edit_service(&name, |service| service.silence_index = stamp);

@@ -123,9 +123,7 @@ impl ViewBuilder {
             let own = shown.checks.values().filter(|check| !check.is_veto());
             own.for_each(|check| owner.checks.set_waiting(&check.record));
         }
-        if self.next.size_of(&folded) == 1 {
-            self.note_last_instance(&folded, shown);
-        }
+        self.note_removal(&folded, shown);
         if let Some(node) = self.next.nodes.get(&**name).map(|node| node.record.name.clone()) {
             self.log(&node, Some(folded.clone()), event, ChangeKind::InstanceRemoved(Arc::clone(shown)));
         }

@@ -1,36 +1,85 @@
-//! Remembers the services that have lost their last instance without a deregistration.
+//! Remembers the services that have lost their last instance, or their last primary, without a deregistration.
 //!
-//! Without that memory, a service whose only host is shut down would look like one that never existed.
+//! Without that memory, a service whose only host is shut down would look like one that never existed, and the best standby
+//! would look like the primary.
 
 use super::ViewBuilder;
-use crate::model::{Generation, InstanceId, MemberStatus, NodeKey};
+use crate::model::{Generation, InstanceId, MemberStatus, NodeKey, NodeName};
 use crate::view::View;
-use crate::view::health::{VANISHED_FOR_MS, VanishedService, VanishedServices};
-use crate::view::table::{Folded, Instance, Node, fold};
+use crate::view::health::{LostPrimaries, LostPrimary, VANISHED_FOR_MS, VanishedService, VanishedServices};
+use crate::view::table::{Folded, Instance, fold};
 use crate::view::touched::Touched;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A further vanished service replaces the oldest.
+/// A further vanished service replaces the oldest, and so does a further lost primary.
 const VANISHED_MAX: usize = 1_000;
+/// Deregistrations that a late crash list can still turn into crashes.
+const RECENT_MAX: usize = 64;
 /// This agent may have learned that much later than the owner that a check was critical.
 const REMOVAL_SLACK: Duration = Duration::from_secs(5);
 /// The table of an agent that has restarted arrives within this time. A later removal has only missed its deletion.
 const NEW_RUN_MS: u64 = 10 * 60_000;
 
-/// The last instance of a service, from its removal until the next publication. Only then is it clear whether its node has gone too.
+/// Why an instance is gone although nobody deregistered it.
+#[derive(Debug, Clone, Copy)]
+enum InstanceLoss {
+    Crashed,
+    StayedCritical,
+    NotInNewRun,
+    HostLeft,
+    HostRemoved,
+}
+
+impl InstanceLoss {
+    /// What the node has done to the last instance.
+    const fn describe(self) -> &'static str {
+        match self {
+            Self::Crashed => "lost the last instance, because its process failed",
+            Self::StayedCritical => "removed the last instance, because it stayed critical",
+            Self::NotInNewRun => "restarted without the last instance",
+            Self::HostLeft => "left the cluster with the last instance",
+            Self::HostRemoved => "was removed from the cluster with the last instance",
+        }
+    }
+}
+
 #[derive(Debug)]
-pub(super) struct LastInstance {
-    service: String,
-    node: Arc<Node>,
+struct RemovedInstance {
+    service: Folded,
+    instance: Arc<Instance>,
+    node: NodeName,
+    was_last: bool,
     /// Why it was removed from a node that stays, unless it was deregistered.
-    loss: Option<&'static str>,
+    loss: Option<InstanceLoss>,
+}
+
+/// The removed instances whose cause is not final.
+#[derive(Debug, Default)]
+pub(super) struct InstanceRemovals {
+    /// Since the last publication. Only the next one shows whether their nodes have gone too.
+    pending: Vec<RemovedInstance>,
+    /// The last instances and primaries that seemed deregistered. A deletion can overtake the crash list that explains it.
+    recent: VecDeque<RemovedInstance>,
 }
 
 impl ViewBuilder {
     /// Makes the builder forget services at once. The view of a linked cluster cannot tell why an instance is gone.
     pub(crate) fn ignore_vanished(&mut self) {
-        self.emptied = None;
+        self.removals = None;
+    }
+
+    /// Keeps the lost primaries of an earlier run, by the lower-case names of their services.
+    #[doc(hidden)]
+    pub fn restore_lost_primaries(&mut self, primaries: Vec<(Folded, LostPrimary)>) {
+        Arc::make_mut(&mut self.next.lost_primaries).extend(primaries.into_iter().take(VANISHED_MAX));
+    }
+
+    /// The lost primaries of the next view.
+    #[doc(hidden)]
+    pub const fn lost_primaries(&self) -> &LostPrimaries {
+        &self.next.lost_primaries
     }
 
     /// Keeps the vanished services of an earlier run.
@@ -48,20 +97,46 @@ impl ViewBuilder {
 
     /// Like [`Self::remove_service`], for an instance that the table of this `generation` has no deletion of.
     pub(crate) fn lose_service(&mut self, owner: NodeKey, id: &InstanceId, generation: Generation) {
-        let node = self.shown_name(owner).and_then(|name| self.next.nodes.get(&name));
-        let service = node.and_then(|node| node.instances.get(id.as_str())).map(|it| fold(it.record.name()));
-        self.remove_service(owner, id);
         // A generation is the time of the start.
-        if generation.0.abs_diff(self.unix_ms) < NEW_RUN_MS
-            && let Some(service) = service.filter(|name| !self.next.services.contains_key(name))
-            && let Some(last) = self.emptied.as_mut().and_then(|emptied| emptied.get_mut(&service))
-        {
-            last.loss = Some("restarted without the last instance");
+        if generation.0.abs_diff(self.unix_ms) < NEW_RUN_MS {
+            self.remove_lost(owner, id, InstanceLoss::NotInNewRun);
+        } else {
+            self.remove_service(owner, id);
         }
     }
 
-    /// Call this before `instance` is removed, while its service has no other.
-    pub(super) fn note_last_instance(&mut self, service: &Folded, instance: &Instance) {
+    /// Like [`Self::remove_service`], for an instance in its owner's crash list.
+    pub(crate) fn remove_crashed(&mut self, owner: NodeKey, id: &InstanceId) {
+        self.remove_lost(owner, id, InstanceLoss::Crashed);
+    }
+
+    fn remove_lost(&mut self, owner: NodeKey, id: &InstanceId, loss: InstanceLoss) {
+        let position = self.removals.as_ref().map_or(0, |removals| removals.pending.len());
+        self.remove_service(owner, id);
+        if let Some(removed) = self.removals.as_mut().and_then(|removals| removals.pending.get_mut(position))
+        {
+            removed.loss = Some(loss);
+        }
+    }
+
+    /// Applies a new crash list of `owner` to the instances that are gone already.
+    pub(crate) fn note_late_crashes(&mut self, owner: NodeKey, has_crashed: &dyn Fn(&str) -> bool) {
+        let Some(InstanceRemovals { pending, recent }) = &mut self.removals else { return };
+        let is_listed = |removed: &RemovedInstance| {
+            removed.node.key() == owner && has_crashed(removed.instance.record.id())
+        };
+        while let Some(position) = recent.iter().position(is_listed) {
+            pending.extend(recent.remove(position));
+        }
+        for removed in pending.iter_mut().filter(|removed| is_listed(removed)) {
+            removed.loss = Some(InstanceLoss::Crashed);
+            self.dirty = true;
+        }
+    }
+
+    /// Call this before `instance` is removed.
+    pub(super) fn note_removal(&mut self, service: &Folded, instance: &Arc<Instance>) {
+        let Some(removals) = &mut self.removals else { return };
         let Some(node) = self.next.nodes.get(&**instance.node) else { return };
         let has_timed_out = instance.checks.values().any(|check| {
             let times = self.next.trouble_since(node, check).zip(check.record.removal_delay());
@@ -69,11 +144,13 @@ impl ViewBuilder {
                 Duration::from_millis(self.unix_ms.saturating_sub(since_ms)) + REMOVAL_SLACK >= delay
             })
         });
-        let loss = has_timed_out.then_some("removed the last instance, because it stayed critical");
-        let last = LastInstance { service: instance.record.name().to_owned(), node: Arc::clone(node), loss };
-        if let Some(emptied) = &mut self.emptied {
-            emptied.insert(Folded::clone(service), last);
-        }
+        removals.pending.push(RemovedInstance {
+            service: Folded::clone(service),
+            instance: Arc::clone(instance),
+            node: node.record.name.clone(),
+            was_last: self.next.size_of(service) == 1,
+            loss: has_timed_out.then_some(InstanceLoss::StayedCritical),
+        });
     }
 
     /// Call this when a service gets its first instance.
@@ -85,43 +162,94 @@ impl ViewBuilder {
         }
     }
 
+    /// Call this when the standings of the services are up to date.
     pub(super) fn update_vanished(&mut self, published: &View) {
-        for (name, last) in self.emptied.as_mut().map(std::mem::take).unwrap_or_default() {
-            if self.next.services.contains_key(&name) {
+        let Some(mut removals) = self.removals.take() else { return };
+        for removed in std::mem::take(&mut removals.pending) {
+            let remaining = self.next.services.get(&removed.service);
+            let is_gone = removed.was_last && remaining.is_none();
+            let lowest = remaining.and_then(|service| service.standings.lowest_priority());
+            if lowest.is_some_and(|lowest| lowest <= removed.instance.record.priority()) {
                 continue;
             }
-            let Some(loss) = self.loss_of(&last, published) else { continue };
-            if self.next.vanished.len() >= VANISHED_MAX {
-                let oldest = self.next.vanished.iter().min_by_key(|(_, service)| service.since_unix_ms);
-                oldest.map(|(name, _)| name.clone()).iter().for_each(|oldest| self.forget_vanished(oldest));
+            if let Some(loss) = self.loss_of(&removed, published) {
+                self.add_lost_primary(&removed);
+                if is_gone {
+                    self.add_vanished(&removed, loss);
+                }
+                continue;
             }
-            let reason = format!("{} {loss}", last.node.record.name);
-            let service = VanishedService { name: last.service, since_unix_ms: self.unix_ms, reason };
-            Arc::make_mut(&mut self.next.vanished).insert(name, service);
+            if is_gone {
+                self.forget_vanished(&removed.service);
+                self.forget_lost_primary(&removed.service);
+            }
+            removals.recent.retain(|earlier| earlier.service != removed.service);
+            removals.recent.truncate(RECENT_MAX - 1);
+            removals.recent.push_front(removed);
+        }
+        self.removals = Some(removals);
+    }
+
+    fn add_vanished(&mut self, last: &RemovedInstance, loss: InstanceLoss) {
+        if self.next.vanished.len() >= VANISHED_MAX {
+            let oldest = self.next.vanished.iter().min_by_key(|(_, service)| service.since_unix_ms);
+            oldest.map(|(name, _)| name.clone()).iter().for_each(|oldest| self.forget_vanished(oldest));
+        }
+        let service = VanishedService {
+            name: last.instance.record.name().to_owned(),
+            since_unix_ms: self.unix_ms,
+            reason: format!("{} {}", last.node, loss.describe()),
+        };
+        Arc::make_mut(&mut self.next.vanished).insert(last.service.clone(), service);
+        self.touched.insert(Touched::Service(last.service.clone()));
+        self.stamp();
+    }
+
+    fn add_lost_primary(&mut self, removed: &RemovedInstance) {
+        let priority = removed.instance.record.priority();
+        if self.next.lost_primaries.get(&removed.service).is_some_and(|lost| lost.priority < priority) {
+            return;
+        }
+        let all = Arc::make_mut(&mut self.next.lost_primaries);
+        all.insert(removed.service.clone(), LostPrimary { priority, since_unix_ms: self.unix_ms });
+        if all.len() > VANISHED_MAX
+            && let Some((oldest, _)) = all.iter().min_by_key(|(_, lost)| lost.since_unix_ms)
+        {
+            all.remove(&oldest.clone());
         }
     }
 
-    /// What the node has done to the last instance. `None` if the service has not vanished.
-    fn loss_of(&self, last: &LastInstance, published: &View) -> Option<&'static str> {
-        let name = &**last.node.folded;
+    pub(super) fn forget_lost_primary(&mut self, service: &Folded) {
+        if self.next.lost_primaries.contains_key(service) {
+            Arc::make_mut(&mut self.next.lost_primaries).remove(service);
+        }
+    }
+
+    /// `None` if the instance was removed on purpose.
+    fn loss_of(&self, removed: &RemovedInstance, published: &View) -> Option<InstanceLoss> {
+        let name = &**removed.instance.node;
         let [before, now] =
             [published, &self.next].map(|view| view.members.get(name).map(|it| it.member.status));
         match now {
-            _ if self.next.nodes.contains_key(name) => last.loss,
+            _ if self.next.nodes.contains_key(name) => removed.loss,
             // This agent is exiting, and its next run has the instance again.
-            _ if last.node.key == self.next.own => None,
-            Some(_) => Some("left the cluster with the last instance"),
+            _ if removed.node.key() == self.next.own => None,
+            Some(_) => Some(InstanceLoss::HostLeft),
             // An agent that moves to another cluster forgets live members.
             None if before == Some(MemberStatus::Alive) => None,
-            None => Some("was removed from the cluster with the last instance"),
+            None => Some(InstanceLoss::HostRemoved),
         }
     }
 
     pub(super) fn expire_vanished(&mut self) {
+        let now = self.unix_ms;
         // The clock may have been set back.
-        let is_over =
-            |service: &VanishedService| service.since_unix_ms.abs_diff(self.unix_ms) >= VANISHED_FOR_MS;
-        let over = self.next.vanished.iter().filter(|(_, service)| is_over(service));
+        let is_over = |since_unix_ms: u64| since_unix_ms.abs_diff(now) >= VANISHED_FOR_MS;
+        if self.next.lost_primaries.values().any(|lost| is_over(lost.since_unix_ms)) {
+            Arc::make_mut(&mut self.next.lost_primaries).retain(|_, lost| !is_over(lost.since_unix_ms));
+            self.dirty = true;
+        }
+        let over = self.next.vanished.iter().filter(|(_, service)| is_over(service.since_unix_ms));
         for name in over.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.forget_vanished(&name);
         }

@@ -261,6 +261,7 @@ fn number_of_vanished_services_is_limited() {
     }
     let view = world.publish();
     assert_eq!((view.vanished().len(), view.health("web")), (1_000, Some((ServiceHealth::Vanished, 2))));
+    assert_eq!((view.lost_primaries.len(), view.lost_priority("web")), (1_000, Some(0)));
 }
 
 #[test]
@@ -276,4 +277,76 @@ fn hosts_that_came_and_went_stop_degrading_their_service() {
     world.builder.expire_held(0);
     assert_eq!(report(&mut world, "web").unwrap(), "healthy: 1 passing, 4 on a host that is gone");
     assert!(world.publish().rerouted_since(&earlier).contains("web"), "the history notices it");
+}
+
+#[test]
+fn late_crash_list_explains_only_the_latest_removals() {
+    let mut world = World::with_nodes(&NODES);
+    for name in (0..70).map(|n| n.to_string()) {
+        world.service("n2", service_record(&name, &name, &[], 80));
+        world.publish();
+        world.no_service("n2", &name);
+    }
+    world.builder.note_late_crashes(key("n3"), &|_| true);
+    assert!(world.publish().vanished().is_empty());
+    world.builder.note_late_crashes(key("n2"), &|id| id != "69");
+    assert_eq!(world.publish().vanished().len(), 63);
+    assert_eq!(
+        report(&mut world, "68").unwrap(),
+        "vanished: n2 lost the last instance, because its process failed"
+    );
+}
+
+#[test]
+fn lowest_priority_marks_the_primaries_and_a_lost_primary_counts_for_an_hour() {
+    const HOSTS: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
+    for seed in shoal_testkit::seeds(0..100) {
+        let (random, mut world) = (&mut SmallRng::seed_from_u64(seed), World::with_nodes(&HOSTS));
+        let mut registered = std::collections::BTreeMap::<&str, (u16, bool)>::new();
+        let (mut lost, mut minute) = (None::<(u16, u64)>, 0);
+        for step in 0..200 {
+            minute += random.random_range(0..15);
+            world.builder.set_clock(minute * MINUTE_MS);
+            world.builder.expire_held(0);
+            lost.take_if(|(_, since)| minute - *since >= 60);
+            let host = HOSTS[random.random_range(1..HOSTS.len())];
+            if random.random_bool(0.6) {
+                let (priority, passes) = (random.random_range(0..5) * 10, random.random_bool(0.8));
+                let mut record = service_record("a", "db", &[], 80);
+                record.meta.insert(PRIORITY_KEY.to_owned(), priority.to_string());
+                world.builder.set_member(member(host, MemberStatus::Alive));
+                world.service(host, record);
+                let status = if passes { CheckStatus::Passing } else { CheckStatus::Critical };
+                world.check(host, check_record("ttl", Some("a"), status, ""));
+                registered.insert(host, (priority, passes));
+                lost.take_if(|(lost, _)| priority <= *lost);
+            } else if let Some((priority, _)) = registered.remove(host) {
+                let cause = random.random_range(0..4);
+                match cause {
+                    0 => world.builder.set_member(member(host, MemberStatus::Left)),
+                    1 => world.builder.remove_crashed(key(host), &InstanceId::new("a").unwrap()),
+                    _ => {}
+                }
+                world.no_service(host, "a");
+                let was_last_primary = registered.values().all(|(other, _)| *other > priority);
+                if cause < 2 && was_last_primary {
+                    lost = lost.or(Some((priority, minute)));
+                } else if registered.is_empty() {
+                    lost = None;
+                }
+            }
+            let mut priorities: BTreeSet<u16> = registered.values().map(|(priority, _)| *priority).collect();
+            priorities.extend(lost.map(|(priority, _)| priority));
+            let primary = if priorities.len() > 1 { *priorities.first().unwrap() } else { 0 };
+            let served =
+                registered.values().filter(|(_, passes)| *passes).map(|(priority, _)| *priority).min();
+            let is_on_standby =
+                world.publish().health("db").is_some_and(|(health, _)| health == ServiceHealth::Standby);
+            assert_eq!(
+                is_on_standby,
+                served > Some(primary),
+                "seed {seed}, step {step}: {registered:?} {lost:?}"
+            );
+        }
+    }
 }

@@ -44,7 +44,8 @@ pub fn apply(state: &mut LocalState, command: &HolderCommand, now: Instant) -> R
     let mut after = state.clone();
     match command {
         HolderCommand::Claim(claim) => take_claim(&mut after, claim, now)?,
-        HolderCommand::Release(number) => release(&mut after, *number, now),
+        HolderCommand::Release(number) => release(&mut after, *number, false, now),
+        HolderCommand::Crash(number) => release(&mut after, *number, true, now),
         HolderCommand::Earlier(command) => earlier::apply(&mut after, command, now)?,
     }
     *state = after;
@@ -303,11 +304,11 @@ fn displace(state: &mut LocalState, from: &InstanceId, to: &InstanceId, now: Ins
     settle(state, to, moved, now);
 }
 
-fn release(state: &mut LocalState, number: u64, now: Instant) {
+fn release(state: &mut LocalState, number: u64, has_crashed: bool, now: Instant) {
     if let Some((id, holding, _)) = find(state, number) {
         let (id, mut holding) = (id.clone(), holding.clone());
         holding.holders.retain(|holder| holder.number != number);
         settle(state, &id, holding, now);
     }
-    state.holdings_mut().add_released(number);
+    state.holdings_mut().add_released(number, has_crashed);
 }

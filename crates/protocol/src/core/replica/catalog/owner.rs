@@ -11,6 +11,7 @@ use super::table::EntryTable;
 use super::withheld::{StampedEntry, WithheldWrites, is_good_news};
 use super::{MergeRefusal, Pulled};
 use crate::model::{EntryKey, Generation, NodeKey, PackedEntry, Version};
+use crate::wire::crash_list::CRASH_LIST_KIND;
 use crate::wire::frame::{Epoch, Held};
 use crate::wire::record;
 use crate::wire::return_mark::{self, RETURN_MARK_KIND, ReturnMark};
@@ -128,9 +129,10 @@ impl Owner {
     }
 
     /// The number of live entries besides the node's record, services and checks: values, port reports, and
-    /// parts of large services. The return mark does not count against the limit on registrations.
+    /// parts of large services. The return mark and the crash list do not count against the limit on registrations.
     pub(crate) fn other_count(&self) -> usize {
-        self.other.saturating_sub(self.table.get(RETURN_MARK_KIND, "").is_some().into())
+        let is_live = |kind: &&u8| self.table.get(**kind, "").is_some_and(|(_, entry)| !entry.is_deleted());
+        self.other.saturating_sub([RETURN_MARK_KIND, CRASH_LIST_KIND].iter().filter(is_live).count())
     }
 
     /// The number of live entries of this generation that this version cannot show.
