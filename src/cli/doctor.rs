@@ -242,7 +242,9 @@ fn lines(finding: &DoctorFinding) -> Vec<String> {
             lines.push(format!("  {word:<5}  {part}"));
         }
     }
-    lines.push(format!("  {:<5}  {}", "do", on_one_line(&finding.remedy)));
+    // Repeated spaces stay, because they can be part of a quoted name.
+    let words: Vec<String> = finding.remedy.split(' ').map(on_one_line).collect();
+    lines.push(format!("  {:<5}  {}", "do", words.join(" ")));
     lines
 }
 

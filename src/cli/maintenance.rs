@@ -8,6 +8,7 @@ use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::table::on_one_line;
 use crate::model::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+use crate::os::shell_word;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -51,7 +52,10 @@ pub(super) async fn maintenance(args: Maintenance, output: &mut Output<'_>) -> R
         let cells = |row: &MaintenanceRow| vec![row.subject().to_owned(), row.reason.clone()];
         let empty = match &args.service {
             Some(id) => inherited_maintenance(&client.local_checks().await?, id).unwrap_or_else(|| {
-                format!("{id} is not in maintenance; `shoal maintenance on --service {id}` starts it")
+                format!(
+                    "{id} is not in maintenance; `shoal maintenance on --service {}` starts it",
+                    shell_word(id)
+                )
             }),
             None => "nothing is in maintenance on this host".to_owned(),
         };

@@ -75,25 +75,3 @@ pub(super) fn man(args: &Man, program: clap::Command, output: &mut Output<'_>) -
     output.raw(&text)?;
     Ok(Exit::Done)
 }
-
-/// Quotes `text` as one word for a shell, if necessary.
-pub(super) fn shell_word(text: &str) -> String {
-    let plain =
-        |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '.' | '_' | '-' | '=' | ':' | ',' | '+');
-    if !text.is_empty() && text.chars().all(plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn quotes_shell_words_if_necessary() {
-        assert_eq!(shell_word("simulations/s05.toml"), "simulations/s05.toml");
-        assert_eq!(shell_word("my file.toml"), "'my file.toml'");
-        assert_eq!(shell_word("it's"), r"'it'\''s'");
-    }
-}

@@ -9,6 +9,8 @@ mod config;
 mod consul;
 mod disk;
 mod failures;
+#[cfg(test)]
+pub(super) mod hostile_names;
 mod joining;
 mod keys;
 mod links;

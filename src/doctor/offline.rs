@@ -3,6 +3,7 @@
 use super::finding::{DoctorFinding, DoctorReport, Severity};
 use crate::client::{Address, Error};
 use crate::os;
+use crate::os::shell_word;
 use std::io::ErrorKind;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
@@ -71,7 +72,7 @@ pub(crate) async fn gather(
         address: address.to_string(),
         socket: socket(address, error),
         config,
-        config_files: files.map(|path| format!(" --config {path}")).collect(),
+        config_files: files.map(|path| format!(" --config {}", shell_word(&path))).collect(),
         port_taken_by,
         data_dir_held_by,
     }
@@ -181,7 +182,7 @@ pub(crate) fn judge(facts: &OfflineFacts) -> DoctorReport {
             "no_socket",
             "the file is not a socket",
             "an agent does not start with this path, because it would have to replace the file",
-            &format!("look at the file (`ls -l {path}`) and move it away, or pass another --socket"),
+            &format!("look at the file (`ls -l {}`) and move it away, or pass another --socket", shell_word(path)),
         ),
         SocketState::Stale => found(
             "stale_socket",
@@ -289,6 +290,13 @@ mod tests {
         assert!(
             judge(&facts(SocketState::Missing)).findings[0].remedy.contains("shoal agent --config a.toml")
         );
+    }
+
+    #[test]
+    fn path_of_the_socket_is_quoted() {
+        use crate::doctor::judge::hostile_names::{HOSTILE, check_commands};
+        let facts = OfflineFacts { address: HOSTILE.to_owned(), ..facts(SocketState::Other) };
+        assert_eq!(check_commands(&judge(&facts)), 1);
     }
 
     #[test]

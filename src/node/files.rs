@@ -6,6 +6,7 @@
 
 use crate::edge::disk::NO_WAITING;
 use crate::model::read_text;
+use crate::os::shell_word;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::unistd::{Uid, User};
 use std::fs::{File, Metadata, OpenOptions};
@@ -39,12 +40,13 @@ fn explain_denial(path: &Path) -> Option<String> {
     let (obstacle, about) =
         path.ancestors().find_map(|part| Some((part.display(), part.metadata().ok()?)))?;
     let (owner, user) = (user_name(Uid::from_raw(about.uid())), user_name(Uid::effective()));
+    let quoted = shell_word(&obstacle.to_string());
     let remedy = if about.is_dir() {
         format!("move the file to a directory that {user} can enter")
     } else if owner == user {
-        format!("run `chmod 0600 {obstacle}`")
+        format!("run `chmod 0600 {quoted}`")
     } else {
-        format!("if the agent runs as {user}, run `chown {user} {obstacle}` as root")
+        format!("if the agent runs as {user}, run `chown {} {quoted}` as root", shell_word(&user))
     };
     Some(format!(
         ": {obstacle} belongs to {owner} and has mode {:04o}, but this process runs as {user}; {remedy}",

@@ -8,6 +8,7 @@ use super::files;
 use crate::core::MissingKey;
 use crate::core::start::{StartDecision, StartNote};
 use crate::model::{KEY_WANT, KEYS_MAX, KeyId, KeyMaterial, KeyringError};
+use crate::os::shell_word;
 use crate::request::KeyWarning;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -90,7 +91,7 @@ pub(super) fn log_start(decision: &StartDecision, file: &[KeyMaterial], data_dir
 /// How to get the saved keyring out of the way.
 fn setting_aside(data_dir: Option<&Path>) -> String {
     let file = data_dir.unwrap_or(Path::new("DATA")).join("keyring");
-    format!("stop the agent, run `mv {0} {0}.old`, and start it again", file.display())
+    format!("stop the agent, run `mv {0} {0}.old`, and start it again", shell_word(&file.to_string_lossy()))
 }
 
 /// The warning while the agent waits for a member that uses the `awaited` keys of its file.

@@ -6,6 +6,9 @@
 #[cfg(feature = "agent")]
 pub(crate) mod batch;
 pub(crate) mod connect;
+mod shell;
+
+pub(crate) use shell::shell_word;
 
 #[cfg(target_os = "linux")]
 mod linux;

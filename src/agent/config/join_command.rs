@@ -5,6 +5,7 @@ use super::{AgentConfig, GOSSIP_PORT, JoinAddress, Profile};
 use crate::node::host;
 use crate::node::persist::DataDir;
 use crate::node::place::Which;
+use crate::os::shell_word;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
@@ -52,7 +53,7 @@ impl JoinCommand {
         let shared = self.shared(!addr.ip().is_loopback());
         if addr.ip().is_loopback() {
             // The other agent must run on this host, so it needs its own name, port and socket.
-            let (name, socket) = (&self.neighbour.0, shell_word(&self.neighbour.1));
+            let (name, socket) = (&self.neighbour.0, shell_path(&self.neighbour.1));
             return format!(
                 "shoal agent --join {addr} --node {name} --bind 127.0.0.1:0 --socket {socket} --no-persist{shared}"
             );
@@ -77,7 +78,7 @@ impl JoinCommand {
             flags.push_str(&format!(" --profile {}", self.profile.as_str()));
         }
         match &self.key_file {
-            Some(path) => flags.push_str(&format!(" --key-file {}", shell_word(path))),
+            Some(path) => flags.push_str(&format!(" --key-file {}", shell_path(path))),
             None if self.is_sealed => flags.push_str(" --key-file FILE"),
             None if leaves_host && self.allow_plaintext => flags.push_str(" --allow-plaintext"),
             None if leaves_host => flags.push_str(" --key-file FILE"),
@@ -123,11 +124,9 @@ fn next_name(own: &str) -> String {
 }
 
 /// Returns the absolute path, quoted for a shell if necessary.
-fn shell_word(path: &Path) -> String {
+fn shell_path(path: &Path) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let text = path.display().to_string();
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+@:,".contains(c);
-    if text.chars().all(is_plain) { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    shell_word(&path.to_string_lossy())
 }
 
 #[cfg(test)]

@@ -2,9 +2,9 @@
 
 use super::record::RunRecord;
 use super::store;
-use crate::cli::shell::shell_word;
 use crate::console::failure::CliFailure;
 use crate::model::read_text;
+use crate::os::shell_word;
 use crate::sim::Mode;
 use crate::sim::file::{self, FileError, Point, ScenarioFile};
 use std::io::Read as _;

@@ -4,8 +4,8 @@ use super::AgentHint;
 use super::habits::{AGENT, ARGUMENTS, COMMANDS, FLAGS, PHRASES, lists};
 use super::help::{columns, wrapped};
 use super::rewrite::translated;
-use crate::cli::shell::shell_word;
 use crate::console::suggest::nearest;
+use crate::os::shell_word;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
 

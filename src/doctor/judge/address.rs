@@ -2,6 +2,7 @@
 
 use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::Facts;
+use crate::os::shell_word;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
@@ -97,7 +98,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 ))
                 .remedy(format!(
                     "run `shoal doctor --node {}` on another host; if it cannot reach this host, {}",
-                    e.node,
+                    shell_word(&e.node),
                     remedy("")
                 )),
         );

@@ -2,6 +2,7 @@
 
 use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, show_bytes, show_span};
+use crate::os::shell_word;
 
 /// Less free space than this, in bytes, is a warning.
 const FREE_LOW: u64 = 64 << 20;
@@ -36,7 +37,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 .remedy(format!(
                     "check `ls -ld {path}` and `findmnt -T {path}`: the directory must belong to the agent's user \
                      (`chown -R shoal: {path}`), and its file system must be writable",
-                    path = disk.path
+                    path = shell_word(&disk.path)
                 )),
         );
     }
@@ -48,7 +49,10 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             DoctorFinding::new("disk_full", severity, &disk.path)
                 .seen(format!("{}{files} free at {}", show_bytes(free), disk.path))
                 .means("when the disk is full, the agent refuses registrations")
-                .remedy(format!("free some space: `df -h {path}`, `df -i {path}`", path = disk.path)),
+                .remedy(format!(
+                    "free some space: `df -h {path}`, `df -i {path}`",
+                    path = shell_word(&disk.path)
+                )),
         );
     }
     if disk.writes_failed > 0 {

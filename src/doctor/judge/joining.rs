@@ -3,6 +3,7 @@
 use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, listed, sending, show_span};
 use crate::model::{JoinFacts, JoinProgramFacts, MemberStatus};
+use crate::os::shell_word;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -113,7 +114,7 @@ fn name_remedy(name: &str) -> String {
     }
     format!(
         "`getent ahosts {}` shows the addresses of the name on this host; correct the name, or pass another address to --join",
-        name.rsplit_once(':').map_or("", |(host, _)| host)
+        shell_word(name.rsplit_once(':').map_or("", |(host, _)| host))
     )
 }
 

@@ -3,6 +3,7 @@
 use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, count, listed};
 use crate::model::MIGRATION_MS_MAX;
+use crate::os::shell_word;
 use std::net::SocketAddr;
 
 /// Members that a finding names.
@@ -42,7 +43,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 .remedy(format!(
                     "do not restart the agent; free some space (`df -h {}`), or add the key to its key file and run \
                      `shoal reload`",
-                    disk.path
+                    shell_word(&disk.path)
                 )),
         );
     }

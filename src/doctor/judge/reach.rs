@@ -4,6 +4,7 @@ use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, count, failures, listed, loss, sending, show_ms, show_span, split_address};
 use crate::client::Member;
 use crate::model::{LinkFacts, MemberStatus};
+use crate::os::shell_word;
 
 /// Time without any datagram after which the agent counts as isolated. Normally datagrams arrive about every
 /// second.
@@ -126,7 +127,8 @@ fn failed(node: &str, seen: String) -> DoctorFinding {
         .seen(seen)
         .means("its agent or its host is down, or a firewall or the network separates it from all members")
         .remedy(format!(
-            "run `systemctl status shoal` on that host; if it will not return, run `shoal force-leave {node}`"
+            "run `systemctl status shoal` on that host; if it will not return, run `shoal force-leave {}`",
+            shell_word(node)
         ))
 }
 
@@ -162,14 +164,14 @@ fn unanswered(facts: &Facts, link: &LinkFacts) -> DoctorFinding {
             DoctorFinding::new("member_failed", Severity::Warning, &link.node)
                 .seen(format!("{silence}; {} has that address now", facts.running_at(&link.address).join(", ")))
                 .means("its host was replaced or renamed, or two hosts have one address")
-                .remedy(format!("if it still runs, give it another address; otherwise run `shoal force-leave {}`", link.node))
+                .remedy(format!("if it still runs, give it another address; otherwise run `shoal force-leave {}`", shell_word(&link.node)))
         }
         (None, "failed") if has_other_live_members => failed(&link.node, format!("{silence}, and other members cannot reach it either")),
         (None, "failed") => failed(&link.node, silence),
         (None, status) => DoctorFinding::new("member_silent", Severity::Warning, &link.node)
             .seen(format!("{silence}; its status is {status}, and other members do not know whether the datagrams arrived"))
             .means("it may have just failed, or be suspended, or run a version that does not support this examination")
-            .remedy(format!("try again in ten seconds: `shoal doctor --node {}`", link.node)),
+            .remedy(format!("try again in ten seconds: `shoal doctor --node {}`", shell_word(&link.node))),
     }
 }
 

@@ -3,6 +3,7 @@
 use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, count, listed, show_span};
 use crate::model::{HealthReport, ServiceHealth, is_version_before};
+use crate::os::shell_word;
 
 /// Up to this many services with the same health, each gets a finding of its own.
 const SINGLE_MAX: usize = 3;
@@ -85,12 +86,13 @@ fn finding(
     let severity = if services.iter().all(|service| service.drained) { Severity::Note } else { severity };
     let finding = match services {
         [HealthReport { service, health, since_unix_ms, reason, .. }] => {
+            let end_of_flags = if service.starts_with('-') { "-- " } else { "" };
             DoctorFinding::new(name, severity, service)
                 .seen(format!(
                     "{health} for {}: {reason}",
                     show_span(facts.unix_ms.saturating_sub(*since_unix_ms))
                 ))
-                .remedy(remedy.replace("NAME", service))
+                .remedy(remedy.replace("NAME", &format!("{end_of_flags}{}", shell_word(service))))
         }
         _ => DoctorFinding::new(name, severity, count(services.len(), "service"))
             .seen(format!("{}: {}", services[0].health, listed(services.iter().map(|it| &it.service))))
@@ -146,6 +148,13 @@ mod tests {
             "service_degraded",
         ];
         assert_eq!(names(judge, |facts| facts.services = all.into()), expected);
+    }
+
+    #[test]
+    fn name_is_neither_a_flag_nor_a_command() {
+        let findings =
+            found(judge, |facts| facts.services = vec![service("-a;b", ServiceHealth::Unavailable)]);
+        assert!(findings[0].remedy.contains("`shoal services -- '-a;b'`"), "{findings:?}");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, show_span};
 use crate::model::{MemberStatus, StrangerFacts};
+use crate::os::shell_word;
 
 /// If the last datagram is older than this, the finding is only a note.
 const RECENT_MS: u64 = 120_000;
@@ -134,9 +135,10 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, Str
             text("this former member runs with another cluster name now, and still calls this host"),
             format!(
                 "if that is a mistake, correct `cluster` there; otherwise remove this host from its join list{}",
-                former
-                    .filter(|m| m.status == MemberStatus::Failed)
-                    .map_or(String::new(), |m| format!(", and run `shoal force-leave {}`", m.name))
+                former.filter(|m| m.status == MemberStatus::Failed).map_or(String::new(), |m| format!(
+                    ", and run `shoal force-leave {}`",
+                    shell_word(&m.name)
+                ))
             ),
         ),
         "malformed" => (

@@ -2,6 +2,7 @@
 
 use super::super::finding::{DoctorFinding, DoctorReport};
 use super::Facts;
+use super::hostile_names::{check_commands, with_hostile_names};
 use crate::client::Member;
 use crate::model::{
     DiskFacts, Examination, JoinFacts, LinkFacts, ProcessFacts, SocketFacts, StrangerFacts, TripFacts,
@@ -107,6 +108,9 @@ pub(super) fn found(
             "{finding:?}"
         );
     }
+    let mut hostile = DoctorReport::default();
+    examine(&with_hostile_names(facts), &mut hostile);
+    check_commands(&hostile);
     report.findings
 }
 
