@@ -48,6 +48,10 @@ pub struct Doctor {
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
 
+    /// Judge only this host: ignore the health of services and the problems of other members
+    #[arg(long, conflicts_with = "node")]
+    local: bool,
+
     /// Agent configuration file to check if no agent responds; repeatable
     #[arg(long = "config", value_name = "FILE")]
     config_files: Vec<PathBuf>,
@@ -155,7 +159,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         socket: socket_file(&client),
         examination,
     };
-    let report = judge::judge(&facts);
+    let report = if args.local { judge::judge_this_host(&facts) } else { judge::judge(&facts) };
     let e = &facts.examination;
     let head = json!({"node": e.node, "cluster": e.cluster, "version": e.version, "examined": e.links.len()});
     let title = format!(

@@ -319,6 +319,25 @@ fn doctor_and_log_report_unsupported_requests_and_rejected_registrations() {
 }
 
 #[test]
+fn absent_key_and_corrected_registration_are_only_notes() {
+    let place = Place::new();
+    let agent = place.start("a", &[]);
+    let severity = |name: &str| {
+        let report: serde_json::Value = serde_json::from_str(&doctor_findings(&agent)).expect("is JSON");
+        let findings = report["findings"].as_array().expect("is a list");
+        findings.iter().find(|finding| finding["name"] == name).expect("is reported")["severity"].clone()
+    };
+    assert_eq!(agent.get("/v1/kv/app/optional").status, 404);
+    assert_eq!(severity("requests_unsupported"), "note");
+    for (name, port, expected) in
+        [("web", -1, "warning"), ("db", 1, "warning"), ("Web", 1, "note"), ("web", -1, "warning")]
+    {
+        agent.put("/v1/agent/service/register", &format!(r#"{{"Name":"{name}","Port":{port}}}"#));
+        assert_eq!(severity("requests_refused"), expected, "after {name}:{port}");
+    }
+}
+
+#[test]
 fn api_reference_states_the_status_without_a_token() {
     let place = Place::new();
     let token = place.path("token");

@@ -15,6 +15,9 @@ const WARNINGS_MAX: usize = 5;
 const KEPT_FOR_MS: u64 = 24 * 3_600_000;
 const NAME_CHARS_MAX: usize = 128;
 const REASON_CHARS_MAX: usize = 400;
+/// The endpoints at which a PUT registers a service.
+const REGISTRATIONS: [&str; 3] =
+    ["/v1/agent/service/register", "/v1/catalog/register", "/v1/shoal/holders/:id"];
 
 /// Marks a response of this agent that does not serve its request. Responses of Consul's servers have none.
 #[derive(Debug, Clone)]
@@ -59,6 +62,8 @@ pub(crate) struct RefusalEntry {
     count: u64,
     first_unix_ms: u64,
     last_unix_ms: u64,
+    /// Whether this is a registration, and a later one of the same service has succeeded.
+    registered_since: bool,
 }
 
 /// The entries, the one with the oldest last refusal first.
@@ -91,7 +96,22 @@ impl RefusalRecord {
             make_room(&mut entries);
         }
         let (count, first_unix_ms) = earlier.map_or((0, unix_ms), |entry| (entry.count, entry.first_unix_ms));
-        entries.push(RefusalEntry { source, reason, count: count + 1, first_unix_ms, last_unix_ms: unix_ms });
+        entries.push(RefusalEntry {
+            source,
+            reason,
+            count: count + 1,
+            first_unix_ms,
+            last_unix_ms: unix_ms,
+            registered_since: false,
+        });
+    }
+
+    /// Marks the refused registrations of `service` as settled. They stay listed, because a denial may matter for security.
+    pub(crate) fn note_registered(&self, service: &str) {
+        for entry in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
+            entry.registered_since |= REGISTRATIONS.contains(&entry.source.endpoint)
+                && entry.source.service.eq_ignore_ascii_case(&one_line(service, NAME_CHARS_MAX));
+        }
     }
 
     /// The newest first.

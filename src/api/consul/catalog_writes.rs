@@ -187,6 +187,10 @@ async fn execute(call: &Call, what: &str, commands: Vec<LocalCommand>) -> Handle
     permits(call, &commands)?;
     let mut warning = None;
     for command in commands {
+        let registered = match &command {
+            LocalCommand::RegisterService { definition, .. } => Some(definition.service.name.clone()),
+            _ => None,
+        };
         match call.ask(|reply| Request::Local(command, reply)).await? {
             // Removing something that does not exist succeeds.
             Ok(()) | Err(RequestError::Local(LocalError::UnknownCheck(_))) => {}
@@ -195,6 +199,9 @@ async fn execute(call: &Call, what: &str, commands: Vec<LocalCommand>) -> Handle
             }
             Err(RequestError::NotKept(reason)) => warning = Some(super::local_writes::not_saved(&reason)),
             Err(error) => return Err(refused(error)),
+        }
+        if let Some(name) = registered {
+            call.app.refusals.note_registered(name.as_str());
         }
     }
     access::changed(call.caller, what, "");

@@ -221,8 +221,12 @@ pub(crate) async fn register_service(mut call: Call) -> HandlerResult {
         checks.iter().for_each(|check| call.app.holders.record_heartbeat(holder, check));
     }
     call.warn_of_dns(&definition.service);
+    let name = definition.service.name.clone();
     let command = LocalCommand::RegisterService { definition, replace_existing_checks };
     let outcome = call.change("register service", id.as_str(), command).await;
+    if outcome.is_ok() {
+        call.app.refusals.note_registered(name.as_str());
+    }
     if let Some((holder, checks)) = &held {
         checks.iter().for_each(|check| call.app.holders.record_heartbeat(*holder, check));
     }

@@ -171,6 +171,7 @@ async fn claim(mut call: Call) -> HandlerResult {
     let standing = response.standing.ok_or_else(|| conflict(&HolderError::Released(number)))?;
     if known.is_none() && standing.role != HolderRole::Dismissed {
         access::changed(call.caller, "register service", standing.receipt.id.as_str());
+        call.app.refusals.note_registered(standing.receipt.name.as_str());
     }
     let reply = json(&StandingJson::from(&standing), call.pretty())?;
     Ok(with_warning(reply, response.unsaved.as_deref().map(not_saved)))

@@ -9,6 +9,7 @@ use crate::api::call::refusals::RefusalEntry;
 use crate::api::call::reply::{Failure, HandlerResult, json};
 use crate::api::consul::forward::ServerDiagnosis;
 use crate::edge::task;
+use crate::model::EntryKey;
 use crate::model::{Examination, NetworkFacts, RestartForecast};
 use crate::outbound::OwnCertificate;
 use crate::request::Request;
@@ -63,8 +64,7 @@ pub(crate) async fn collect(call: Call) -> HandlerResult {
     let registrars = super::registrars::troubles(&call.app.view.load());
     let network = NetworkFacts { registrars, ..NetworkFacts::clone(&network) };
     let certificate_defects = certificate_defects(&call).await;
-    let refusals =
-        if call.may(Permission::Callers) { call.app.refusals.list(call.app.unix_ms()) } else { Vec::new() };
+    let refusals = if call.may(Permission::Callers) { current_refusals(&call.app) } else { Vec::new() };
     json(
         &WholeDiagnostic {
             examination: &found,
@@ -82,7 +82,7 @@ pub(crate) async fn collect(call: Call) -> HandlerResult {
 
 /// `shoal/refusals`.
 pub(crate) fn refusals(call: &Call) -> HandlerResult {
-    json(&call.app.refusals.list(call.app.unix_ms()), call.pretty())
+    json(&current_refusals(&call.app), call.pretty())
 }
 
 /// Why peers refuse certificates of this agent, as their files are now.
@@ -91,4 +91,15 @@ async fn certificate_defects(call: &Call) -> Vec<String> {
     let read = move || certificates.iter().filter_map(OwnCertificate::defect).collect();
     // That fails only while the runtime shuts down.
     task::spawn_blocking(read).await.unwrap_or_default()
+}
+
+/// A definition file registers its services without a request, so they are looked up here.
+fn current_refusals(app: &crate::api::App) -> Vec<RefusalEntry> {
+    let view = app.view.load();
+    for service in view.local().services.values() {
+        if view.local().from_files.contains(&EntryKey::Service(service.id.clone())) {
+            app.refusals.note_registered(service.name.as_str());
+        }
+    }
+    app.refusals.list(app.unix_ms())
 }

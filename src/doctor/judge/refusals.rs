@@ -22,26 +22,30 @@ pub(crate) struct RefusalFacts {
     reason: String,
     count: u64,
     last_unix_ms: u64,
+    #[serde(default)]
+    registered_since: bool,
 }
 
 impl RefusalFacts {
     fn needs_action(&self, unix_ms: u64) -> bool {
         let is_casual = match (self.method.as_str(), self.kind.as_str()) {
-            // Programs test for features that way, and a Consul without ACLs or namespaces responds the same.
-            ("GET", "unsupported") => self.endpoint == "other" || self.status == 401,
+            // Programs test for features that way, and a Consul without ACLs or namespaces responds the same. Most keys that
+            // read as absent are optional.
+            ("GET", "unsupported") => self.endpoint == "other" || matches!(self.status, 401 | 404),
             ("GET", _) => self.count < REPEATS_MIN,
             // Many clients register again after such a heartbeat.
             _ => self.status == 404 && self.count < REPEATS_MIN,
         };
-        !is_casual && unix_ms.saturating_sub(self.last_unix_ms) < RECENT_MS
+        !is_casual && !self.registered_since && unix_ms.saturating_sub(self.last_unix_ms) < RECENT_MS
     }
 
     fn describe(&self, unix_ms: u64) -> String {
         let Self { caller, method, endpoint, status, reason, .. } = self;
         let service = if self.service.is_empty() { String::new() } else { format!(" for {}", self.service) };
         let (times, age) = (times(self.count), show_span(unix_ms.saturating_sub(self.last_unix_ms)));
+        let outcome = if self.registered_since { " (the service has registered since)" } else { "" };
         format!(
-            "{caller} sent {method} {endpoint}{service} {times}, last {age} ago, and got {status}: {reason}"
+            "{caller} sent {method} {endpoint}{service} {times}, last {age} ago, and got {status}: {reason}{outcome}"
         )
     }
 }
