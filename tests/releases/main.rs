@@ -13,6 +13,7 @@ mod listing;
 mod metrics;
 mod outage;
 mod programs;
+mod rendered;
 mod routes;
 mod samples;
 mod settings;

@@ -1,4 +1,4 @@
-//! The files `members`, `catalog` and `reserve` of releases, opened by an agent that reaches no peer.
+//! The files `members`, `catalog`, `reserve` and `vanished` of releases, opened by an agent that reaches no peer.
 //!
 //! An agent starts even if it cannot read these files. Each test therefore also runs without its file, to show that the
 //! responses depend on it.
@@ -76,5 +76,22 @@ fn applies_the_withdrawals_in_the_reserves_of_releases() {
             faults_without(&["reserve"]),
             [r#"service "removed" is new"#, r#"check "_service_maintenance:drained" is missing"#]
         );
+    }
+}
+
+#[test]
+fn reports_the_vanished_services_of_releases() {
+    let samples: Vec<Sample> = outage_samples().into_iter().filter(|sample| sample.has("vanished")).collect();
+    assert!(!samples.is_empty(), "no release has the file");
+    for sample in samples {
+        let reasons = |reports: &[Value]| -> Vec<String> {
+            let vanished = reports.iter().filter(|report| report["health"] == "vanished");
+            vanished.map(|report| format!("{}: {}", report["service"], report["reason"])).collect()
+        };
+        let reported_without = |omitted: &[&str]| {
+            reasons(start_without(&sample, omitted).get("/v1/shoal/services").as_array().expect("is a list"))
+        };
+        assert_eq!(reported_without(&[]), reasons(&sample.answers.vanished), "{}", sample.release.display());
+        assert_ne!(reported_without(&["vanished"]), reasons(&sample.answers.vanished));
     }
 }

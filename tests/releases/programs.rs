@@ -10,6 +10,8 @@ mod release_0663c49;
 mod release_3611a43;
 #[path = "52b6f35/tests.rs"]
 mod release_52b6f35;
+#[path = "62bb510/tests.rs"]
+mod release_62bb510;
 #[path = "7874bdf/tests.rs"]
 mod release_7874bdf;
 #[path = "dc1c511/tests.rs"]

@@ -65,6 +65,9 @@ pub(crate) struct Answers {
     /// The instances of the service `db`, which ran on other hosts.
     #[serde(default)]
     pub(crate) instances: Vec<Value>,
+    /// The health reports of the vanished services.
+    #[serde(default)]
+    pub(crate) vanished: Vec<Value>,
 }
 
 /// The data directory of one release.
@@ -143,6 +146,14 @@ impl Sample {
         }
         if present.contains(&"catalog") {
             crate::catalog_stamp::renew(&data.join("catalog"));
+        }
+        if present.contains(&"vanished") {
+            let times = self
+                .answers
+                .vanished
+                .iter()
+                .map(|report| report["since_unix_ms"].as_u64().expect("is a time"));
+            crate::state_stamp::postdate(&data.join("vanished"), times);
         }
         copy
     }

@@ -36,6 +36,17 @@ pub(crate) fn renew(data: &Path, recorded_boot: &str, this_boot: &str) {
     fs::write(data.join("journal"), renewed).expect("is written");
 }
 
+/// Replaces these times by the present, in a file with the layout of `state`.
+pub(crate) fn postdate(file: &Path, times_unix_ms: impl Iterator<Item = u64>) {
+    let mut body = fs::read(file).expect("is readable");
+    body.truncate(body.len() - CHECKSUM_BYTES);
+    for time in times_unix_ms {
+        body = replaced(&body, &time.to_le_bytes(), &jiff::Timestamp::now().as_millisecond().to_le_bytes());
+    }
+    body.extend(xxh3_128(&body).to_le_bytes());
+    fs::write(file, body).expect("is written");
+}
+
 fn replaced(bytes: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
     let mut result = bytes.to_vec();
     for (at, _) in bytes.windows(old.len()).enumerate().filter(|(_, window)| *window == old) {

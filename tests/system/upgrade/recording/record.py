@@ -8,6 +8,8 @@ journal. `vectors.json` gets the vectors of `tests/vectors` that no other releas
 
 DIRECTORY/outage gets a second data directory, from a cluster with a failed member and an agent that cannot save its
 state. Its `members`, `catalog` and `reserve` each hold something that no other file has.
+
+DIRECTORY/rendered gets a template, its output, and the files that the renderer has saved next to the output.
 """
 
 from __future__ import annotations
@@ -42,6 +44,8 @@ def main() -> None:
         answers = record(sandbox, directory)
     with Sandbox(program) as sandbox:
         record_outage(sandbox, directory / "outage")
+    with Sandbox(program) as sandbox:
+        record_rendered(sandbox, directory / "rendered")
     write(directory / "answers.json", answers)
     others = [file for file in TESTS.glob("releases/*/vectors.json") if file.parent != directory.resolve()]
     known = [json.loads(file.read_text()) for file in others]
@@ -184,11 +188,25 @@ def record_outage(sandbox: Sandbox, directory: Path) -> None:
         **registrations.registered(agent),
         "live_peers": [f"{peer.address}:7946" for peer in (primary, standby)],
         "instances": instances(),
+        "vanished": [report for report in agent.get("/v1/shoal/services") if report["health"] == "vanished"],
     }
     agent.kill()
     ignored = shutil.ignore_patterns("lock", "*.new", "history", "callers")
     shutil.copytree(agent.data, directory, ignore=ignored, dirs_exist_ok=True)
     write(directory / "answers.json", answers)
+
+
+def record_rendered(sandbox: Sandbox, directory: Path) -> None:
+    """Records a renderer that has seen a literal name with a dot, a name with a tag, and a cluster."""
+    agent = Agent.on_loopback(sandbox, NODE, 2, "--cluster", CLUSTER).start()
+    for name in ("eu.db", "b.c"):
+        agent.put("/v1/agent/service/register", {"Name": name, "Tags": ["a"]})
+    directory.mkdir(exist_ok=True)
+    loop = '{% for name in ["eu.db", "a.b.c@prod"] %}{{ service(name)|map(attribute="id")|join }};{% endfor %}\n'
+    (directory / "template").write_text(loop)
+    renderer = sandbox.spawn("render", "shoal", "render", directory / "template", directory / "out")
+    renderer.wait_until("the file is rendered", (directory / "out").exists)
+    renderer.stop()
 
 
 def has_saved_history(agent: Agent, events: int) -> bool:
