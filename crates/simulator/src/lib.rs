@@ -35,7 +35,7 @@
 //!   persistent maps, which are copied where they start to differ. Beyond 2,048 members each foca starts with
 //!   a random share, because loading n members costs it n²/2 comparisons. Every member is still probed once
 //!   an interval on average.
-//! - *Validation*: `simulations/textbook.rs` compares the simulator with published figures of protocols that
+//! - *Validation*: `simulations/tests/textbook.rs` compares the simulator with published figures of protocols that
 //!   others have studied.
 
 mod calls;

@@ -1,4 +1,4 @@
-//! What one agent does with branches. `simulations/trees.rs` tests whole trees.
+//! What one agent does with branches. `simulations/tests/trees.rs` tests whole trees.
 
 use super::*;
 use crate::core::Outgoing;

@@ -4,10 +4,10 @@ use crate::{
     converge, deregister, each_seed, ms, no_false_failures, register, secs, sent, settled, settled_with,
     stays_converged,
 };
-use shoal::core::Config;
-use shoal::model::{CheckId, CheckStatus, EntryKey, LocalCommand, LocalError, OnAgentFailure};
-use shoal::sim::scenario::{service, service_without_check};
-use shoal::sim::{Conditions, HostId, Load, LoadKind, World};
+use shoal_protocol::core::Config;
+use shoal_protocol::model::{CheckId, CheckStatus, EntryKey, LocalCommand, LocalError, OnAgentFailure};
+use shoal_simulator::scenario::{service, service_without_check};
+use shoal_simulator::{Conditions, HostId, Load, LoadKind, World};
 
 fn update(id: &str, status: CheckStatus, output: &str) -> LocalCommand {
     let id = CheckId::new(id).expect("a valid id");
@@ -212,7 +212,7 @@ fn missing_heartbeat_turns_a_check_critical_at_all_agents() {
         let name = "catalog::missing_heartbeat_turns";
         let (mut world, hosts) = settled(name, seed, 5, 1, Conditions::default());
         let mut short = service("short", "short");
-        short.checks[0].kind = shoal::model::CheckKind::Ttl { ttl: secs(2) };
+        short.checks[0].kind = shoal_protocol::model::CheckKind::Ttl { ttl: secs(2) };
         short.checks[0].deregister_critical_after = Some(secs(60));
         let command =
             LocalCommand::RegisterService { definition: Box::new(short), replace_existing_checks: false };
@@ -231,9 +231,9 @@ fn missing_heartbeat_turns_a_check_critical_at_all_agents() {
 }
 
 fn status(world: &World, observer: HostId, owner: HostId, check: &str) -> Option<CheckStatus> {
-    let key = shoal::model::EntryKey::Check(CheckId::new(check).expect("a valid id"));
+    let key = shoal_protocol::model::EntryKey::Check(CheckId::new(check).expect("a valid id"));
     match world.agent(observer)?.entry(world.name_of(owner).key(), &key)? {
-        (_, _, shoal::model::Entry::Check(record)) => Some(record.status),
+        (_, _, shoal_protocol::model::Entry::Check(record)) => Some(record.status),
         other => panic!("{other:?}"),
     }
 }

@@ -2,10 +2,10 @@
 //! datagrams.
 
 use crate::{add, converge, each_seed, ms, no_false_failures, register, secs, stays_converged};
-use shoal::core::Config;
-use shoal::model::{KeyMaterial, KeyringCommand, KeyringError, MemberStatus};
-use shoal::sim::scenario::cluster;
-use shoal::sim::{Conditions, HostId, HostileKind, NodeSpec, World};
+use shoal_protocol::core::Config;
+use shoal_protocol::model::{KeyMaterial, KeyringCommand, KeyringError, MemberStatus};
+use shoal_simulator::scenario::cluster;
+use shoal_simulator::{Conditions, HostId, HostileKind, NodeSpec, World};
 use std::time::Duration;
 
 fn key(n: u8) -> KeyMaterial {
@@ -186,7 +186,7 @@ fn clusters_with_another_key_or_without_keys_are_not_merged() {
         let (mut world, hosts) = sealed(name, seed, 3, Conditions::default());
         let target = world.addr(hosts[0]);
         let outsider = |name: &str, keys: Vec<KeyMaterial>| NodeSpec {
-            join: vec![shoal::sim::Contact::Addr(target)],
+            join: vec![shoal_simulator::Contact::Addr(target)],
             keys,
             ..NodeSpec::named(name)
         };

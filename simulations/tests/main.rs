@@ -36,10 +36,10 @@ mod textbook;
 mod trees;
 
 use known_failures::KnownFailures;
-use shoal::core::Config;
-use shoal::model::{InstanceId, LocalCommand};
-use shoal::sim::scenario::{cluster, service};
-use shoal::sim::{Conditions, HostId, NodeSpec, World};
+use shoal_protocol::core::Config;
+use shoal_protocol::model::{InstanceId, LocalCommand};
+use shoal_simulator::scenario::{cluster, service};
+use shoal_simulator::{Conditions, HostId, NodeSpec, World};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 

@@ -10,10 +10,12 @@ use crate::{
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
-use shoal::core::Config;
-use shoal::model::{EntryKey, InstanceId};
-use shoal::sim::scenario::cluster;
-use shoal::sim::{Conditions, Contact, GroupLatency, HostId, Impairment, Latency, Links, NodeSpec, World};
+use shoal_protocol::core::Config;
+use shoal_protocol::model::{EntryKey, InstanceId};
+use shoal_simulator::scenario::cluster;
+use shoal_simulator::{
+    Conditions, Contact, GroupLatency, HostId, Impairment, Latency, Links, NodeSpec, World,
+};
 use std::time::Duration;
 
 /// A settled cluster whose hosts are in `zones` zones in turn, and have measured some round trips.

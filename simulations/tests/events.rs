@@ -1,8 +1,8 @@
 //! User events: each reaches all agents exactly once, and a storm of events stays bounded.
 
 use crate::{converge, each_seed, ms, secs, sent, settled};
-use shoal::model::{UserEventContent, UserEventError};
-use shoal::sim::{Conditions, HostId, World};
+use shoal_protocol::model::{UserEventContent, UserEventError};
+use shoal_simulator::{Conditions, HostId, World};
 use std::collections::BTreeSet;
 
 fn content(payload: usize) -> UserEventContent {

@@ -2,9 +2,9 @@
 //! correctly, and that Lifeguard has the advantage over SWIM that its paper reports.
 
 use crate::{add, converge, each_seed, ms, no_false_failures, secs, stays_converged};
-use shoal::core::Config;
-use shoal::sim::scenario::cluster;
-use shoal::sim::{Conditions, HostId, Mode, World};
+use shoal_protocol::core::Config;
+use shoal_simulator::scenario::cluster;
+use shoal_simulator::{Conditions, HostId, Mode, World};
 
 const MODES: [Mode; 2] = [Mode::Swim, Mode::Lifeguard];
 

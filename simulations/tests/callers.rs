@@ -5,14 +5,14 @@
 use crate::{add, each_seed, no_false_failures, secs};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-use shoal::core::Config;
-use shoal::core::callers::{
+use shoal_protocol::core::Config;
+use shoal_protocol::core::callers::{
     CallerIdentity, CallerQuery, CallerSelection, LookupInterface, ServiceHash, ServiceLookup, SurveyOutcome,
 };
-use shoal::model::KeyMaterial;
-use shoal::sim::scenario::cluster;
-use shoal::sim::surveys::{record, survey};
-use shoal::sim::{Conditions, HostId, World};
+use shoal_protocol::model::KeyMaterial;
+use shoal_simulator::scenario::cluster;
+use shoal_simulator::surveys::{record, survey};
+use shoal_simulator::{Conditions, HostId, World};
 
 const ALL: CallerQuery = CallerQuery { selection: CallerSelection::All, within_ms: u64::MAX };
 
@@ -54,7 +54,7 @@ fn thousand_members_answer_within_five_seconds_also_with_loss() {
             world.set_conditions(Conditions { loss, ..Conditions::default() });
             let (took, members) = survey(&mut world, hosts[3], query).expect("it runs");
             println!("{count} members with {rows} rows each at {loss} loss: {took:?}");
-            let is_whole = |it: &&shoal::core::callers::MemberCallers| {
+            let is_whole = |it: &&shoal_protocol::core::callers::MemberCallers| {
                 it.outcome == SurveyOutcome::Complete && it.rows.len() == rows
             };
             assert_eq!(members.iter().filter(is_whole).count(), count - 1, "replay: {}", world.replay());

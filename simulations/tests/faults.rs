@@ -4,8 +4,8 @@ use crate::{
     converge, deregister, each_seed, ms, no_false_failures, register, secs, sent, settled, stays_converged,
 };
 use rand::RngExt as _;
-use shoal::model::MemberStatus;
-use shoal::sim::{Conditions, HostId, Impairment, Links, World, seed as seeds};
+use shoal_protocol::model::MemberStatus;
+use shoal_simulator::{Conditions, HostId, Impairment, Links, World, seed as seeds};
 use std::time::Duration;
 
 fn parted(name: &str, time: Duration) {

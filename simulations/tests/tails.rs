@@ -7,10 +7,10 @@ use crate::{add, each_seed, each_seed_with, known_failures, ms, register, secs};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
-use shoal::core::Config;
-use shoal::model::{EntryKey, InstanceId, LocalCommand};
-use shoal::sim::scenario::cluster;
-use shoal::sim::{Conditions, GroupLatency, HostId, Impairment, Latency, Links, World};
+use shoal_protocol::core::Config;
+use shoal_protocol::model::{EntryKey, InstanceId, LocalCommand};
+use shoal_simulator::scenario::cluster;
+use shoal_simulator::{Conditions, GroupLatency, HostId, Impairment, Latency, Links, World};
 use std::time::Duration;
 
 #[derive(Debug, Clone, Copy, PartialEq)]

@@ -5,10 +5,10 @@ use crate::{add, each_seed, ms, secs};
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
-use shoal::core::Config;
-use shoal::model::MemberStatus;
-use shoal::sim::scenario::cluster;
-use shoal::sim::{Conditions, HostId, World};
+use shoal_protocol::core::Config;
+use shoal_protocol::model::MemberStatus;
+use shoal_simulator::scenario::cluster;
+use shoal_simulator::{Conditions, HostId, World};
 use std::time::Duration;
 
 /// A cluster of random size, whose members have all probed each other.

@@ -5,10 +5,10 @@
 use crate::{converge, each_seed, ms, no_false_failures, register, secs, sent, settled, stays_converged};
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
-use shoal::core::{Config, Settings};
-use shoal::model::{LocalCommand, MemberStatus};
-use shoal::sim::scenario::{cluster, service_without_check};
-use shoal::sim::{
+use shoal_protocol::core::{Config, Settings};
+use shoal_protocol::model::{LocalCommand, MemberStatus};
+use shoal_simulator::scenario::{cluster, service_without_check};
+use shoal_simulator::{
     Conditions, Contact, HostId, Impairment, Latency, Links, Load, LoadKind, NodeSpec, World, seed as seeds,
 };
 use std::collections::BTreeMap;

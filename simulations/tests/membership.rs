@@ -1,10 +1,10 @@
 //! Membership: joining, crashing, leaving, and nodes with the same name.
 
 use crate::{add, converge, each_seed, ms, no_false_failures, secs, sent, settled, stays_converged};
-use shoal::core::{Config, Settings};
-use shoal::model::MemberStatus;
-use shoal::sim::scenario::cluster;
-use shoal::sim::{Conditions, Contact, HostId, NodeSpec, World};
+use shoal_protocol::core::{Config, Settings};
+use shoal_protocol::model::MemberStatus;
+use shoal_simulator::scenario::cluster;
+use shoal_simulator::{Conditions, Contact, HostId, NodeSpec, World};
 use std::time::Duration;
 
 #[test]

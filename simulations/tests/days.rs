@@ -6,10 +6,12 @@
 use crate::{add, each_seed, each_seed_with, known_failures, ms, secs, settled};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-use shoal::core::Config;
-use shoal::model::{CheckId, CheckStatus, FileDefinitions, LocalCommand, OnAgentFailure, ServiceDefinition};
-use shoal::sim::scenario::{cluster, service};
-use shoal::sim::{Conditions, Contact, HostId, Impairment, Links, NodeSpec, World};
+use shoal_protocol::core::Config;
+use shoal_protocol::model::{
+    CheckId, CheckStatus, FileDefinitions, LocalCommand, OnAgentFailure, ServiceDefinition,
+};
+use shoal_simulator::scenario::{cluster, service};
+use shoal_simulator::{Conditions, Contact, HostId, Impairment, Links, NodeSpec, World};
 use std::sync::Arc;
 
 const SERVICES: [&str; 4] = ["web", "cart", "db", WORKER];
@@ -100,7 +102,7 @@ impl Day {
         let mut definition = service(&format!("{name}-{}", self.named), name);
         definition.service.port = if name == WORKER { 0 } else { 8_000 + self.named };
         if self.named.is_multiple_of(5) {
-            definition.service.meta.insert(shoal::model::PRIORITY_KEY.to_owned(), "1".to_owned());
+            definition.service.meta.insert(shoal_protocol::model::PRIORITY_KEY.to_owned(), "1".to_owned());
         }
         let instance = Instance { host, definition, in_file };
         self.instances.push(instance.clone());

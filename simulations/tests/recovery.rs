@@ -5,10 +5,10 @@
 use crate::known_failures::{self, KnownFailures};
 use crate::silence::{opinions, time_until};
 use crate::{add, each_seed, each_seed_with, ms, secs, sent};
-use shoal::core::Config;
-use shoal::model::{EntryKey, LocalCommand, MemberStatus};
-use shoal::sim::scenario::cluster;
-use shoal::sim::{Conditions, HostId, World};
+use shoal_protocol::core::Config;
+use shoal_protocol::model::{EntryKey, LocalCommand, MemberStatus};
+use shoal_simulator::scenario::cluster;
+use shoal_simulator::{Conditions, HostId, World};
 use std::time::Duration;
 
 /// Datagrams that an idle agent sends and receives in a second.

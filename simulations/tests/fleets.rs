@@ -1,10 +1,10 @@
 //! Fleets without lasting hosts: join programs, and members that come and go. `SIM_NODES` sets the size of the large one.
 
 use crate::{converge, each_seed, ms, no_false_failures, scale, secs, settled_with};
-use shoal::core::{Config, Settings};
-use shoal::model::MemberStatus;
-use shoal::sim::scenario::service;
-use shoal::sim::{Conditions, Contact, HostId, NodeSpec, World};
+use shoal_protocol::core::{Config, Settings};
+use shoal_protocol::model::MemberStatus;
+use shoal_simulator::scenario::service;
+use shoal_simulator::{Conditions, Contact, HostId, NodeSpec, World};
 
 fn runs(world: &World) -> u64 {
     world.hosts().map(|host| world.join_program_runs(host)).sum()

@@ -1,16 +1,16 @@
-//! The scenario files in this directory. Each must be valid, and a small sample of its runs must meet its
+//! The scenario files in `simulations`. Each must be valid, and a small sample of its runs must meet its
 //! expectations. At CI's depth, the sample exercises every table of expectations.
 
-use shoal::sim::Mode;
-use shoal::sim::file::{Point, ScenarioFile, parse};
+use shoal_simulator::Mode;
+use shoal_simulator::file::{Point, ScenarioFile, parse};
 use std::path::{Path, PathBuf};
 
 /// Largest number of seeds that CI runs for a file.
 const SEEDS_MAX: u64 = 3;
 
 fn files() -> Vec<ScenarioFile> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("simulations");
-    let entries = std::fs::read_dir(dir).expect("the directory of this file");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let entries = std::fs::read_dir(dir).expect("the directory of the scenarios");
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("it can be listed").path()).collect();
     paths.retain(|path| path.extension().is_some_and(|e| e == "toml"));
     paths.sort();
@@ -60,7 +60,7 @@ fn sample_of_every_file_meets_its_expectations() {
 
 #[test]
 fn examples_of_the_manual_meet_their_expectations() {
-    let blocks = include_str!("scenarios.md").split("```toml\n").skip(1);
+    let blocks = include_str!("../scenarios.md").split("```toml\n").skip(1);
     let examples = blocks.filter_map(|block| block.split("```").next()).filter(|it| it.contains("[expect]"));
     let files: Vec<_> =
         examples.map(|text| parse("example.toml", text).unwrap_or_else(|error| panic!("{error}"))).collect();

@@ -3,10 +3,10 @@
 //! `SIM_HOSTS` sets the size of the clusters. With `--nocapture` each test prints its figure.
 
 use crate::{add, each_seed, each_seed_with, known_failures, ms, no_false_failures, secs};
-use shoal::core::Config;
-use shoal::model::{Member, MemberStatus, Silence};
-use shoal::sim::scenario::cluster;
-use shoal::sim::{Conditions, HostId, Impairment, Links, World};
+use shoal_protocol::core::Config;
+use shoal_protocol::model::{Member, MemberStatus, Silence};
+use shoal_simulator::scenario::cluster;
+use shoal_simulator::{Conditions, HostId, Impairment, Links, World};
 use std::time::Duration;
 
 /// A cluster in which the ring has found its pace. Without `services` no port can show that a host runs.

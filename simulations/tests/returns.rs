@@ -1,10 +1,10 @@
 //! Hosts that come back: nothing that they withdrew meanwhile comes back with them, and nothing that served has a gap.
 
 use crate::{add, deregister, each_seed, each_seed_with, known_failures, ms, register, secs};
-use shoal::core::Config;
-use shoal::model::{InstanceId, LocalCommand};
-use shoal::sim::scenario::cluster;
-use shoal::sim::{Conditions, HostId, World};
+use shoal_protocol::core::Config;
+use shoal_protocol::model::{InstanceId, LocalCommand};
+use shoal_simulator::scenario::cluster;
+use shoal_simulator::{Conditions, HostId, World};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
 //! Two live nodes with the same name: a host and its replacement, or nodes of clusters that are merged.
 
 use crate::{add, converge, each_seed, ms, secs, sent, settled, stays_converged};
-use shoal::core::Config;
-use shoal::model::{MemberStatus, NodeName};
-use shoal::sim::scenario::{cluster, service};
-use shoal::sim::{Conditions, Contact, HostId, NodeSpec, World};
+use shoal_protocol::core::Config;
+use shoal_protocol::model::{MemberStatus, NodeName};
+use shoal_simulator::scenario::{cluster, service};
+use shoal_simulator::{Conditions, Contact, HostId, NodeSpec, World};
 use std::time::Duration;
 
 /// A cluster whose last node was cut off for `cut`. Meanwhile a replacement with the same name has started.

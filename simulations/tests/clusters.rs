@@ -1,9 +1,9 @@
 //! Clusters that are linked with each other: what one shows of the other while speakers fail and lines are cut.
 
 use crate::{deregister, each_seed, ms, secs};
-use shoal::model::{Health, LocalCommand};
-use shoal::sim::scenario::service_without_check as service;
-use shoal::sim::{Conditions, HostId, Line, NodeSpec, World};
+use shoal_protocol::model::{Health, LocalCommand};
+use shoal_simulator::scenario::service_without_check as service;
+use shoal_simulator::{Conditions, HostId, Line, NodeSpec, World};
 use std::time::Duration;
 
 const HOSTS: usize = 12;
@@ -21,7 +21,7 @@ fn linked(name: &str, seed: u64) -> (World, Vec<HostId>, Vec<HostId>) {
                 cluster: cluster.to_owned(),
                 links: vec![(other.to_owned(), (first_of_other..first_of_other + 3).map(HostId).collect())],
                 reads: vec!["web".to_owned()],
-                join: vec![shoal::sim::Contact::Host(HostId(first + usize::from(number == 0)))],
+                join: vec![shoal_simulator::Contact::Host(HostId(first + usize::from(number == 0)))],
                 services,
                 ..NodeSpec::named(&format!("{cluster}{number}"))
             })

@@ -4,10 +4,10 @@ use crate::{
     add, converge, deregister, each_seed, ms, no_false_failures, register, secs, sent, settled,
     stays_converged,
 };
-use shoal::core::Config;
-use shoal::model::MemberStatus;
-use shoal::sim::scenario::cluster;
-use shoal::sim::{Conditions, HostId, World};
+use shoal_protocol::core::Config;
+use shoal_protocol::model::MemberStatus;
+use shoal_simulator::scenario::cluster;
+use shoal_simulator::{Conditions, HostId, World};
 use std::cell::RefCell;
 use std::time::Duration;
 

@@ -73,7 +73,9 @@ impl KnownFailures {
             return test();
         };
         let Err(panic) = catch_unwind(AssertUnwindSafe(test)) else {
-            panic!("seed {seed} passes: remove it from simulations/known_failures.rs and docs/limits.md")
+            panic!(
+                "seed {seed} passes: remove it from simulations/tests/known_failures.rs and docs/limits.md"
+            )
         };
         if !panic.downcast_ref::<String>().is_some_and(|message| message.contains(expected)) {
             resume_unwind(panic);

@@ -2,9 +2,9 @@
 //! for 1,000 nodes.
 
 use crate::{converge, each_seed, ms, no_false_failures, secs};
-use shoal::core::Config;
-use shoal::sim::scenario::{cluster, service_without_check};
-use shoal::sim::{Conditions, Contact, HostId, NodeSpec, World};
+use shoal_protocol::core::Config;
+use shoal_simulator::scenario::{cluster, service_without_check};
+use shoal_simulator::{Conditions, Contact, HostId, NodeSpec, World};
 use std::time::Duration;
 
 const NODES: usize = 200;

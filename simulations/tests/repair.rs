@@ -5,10 +5,10 @@
 
 use crate::scale::nodes;
 use crate::{converge, each_seed, ms, no_false_failures, register, secs};
-use shoal::core::Config;
-use shoal::model::ServiceDefinition;
-use shoal::sim::scenario::{cluster, service_without_check};
-use shoal::sim::{Conditions, Contact, HostId, Impairment, Links, NodeSpec, World};
+use shoal_protocol::core::Config;
+use shoal_protocol::model::ServiceDefinition;
+use shoal_simulator::scenario::{cluster, service_without_check};
+use shoal_simulator::{Conditions, Contact, HostId, Impairment, Links, NodeSpec, World};
 use std::time::Duration;
 
 /// Services on each node.
@@ -50,7 +50,7 @@ fn state_bytes(world: &World, host: HostId) -> usize {
         bytes += 40;
         for key in agent.entry_keys(owner) {
             let (_, _, entry) = agent.entry(owner, &key).expect("it is listed");
-            bytes += shoal::wire::record::encode(&entry).len() + 8;
+            bytes += shoal_protocol::wire::record::encode(&entry).len() + 8;
         }
     }
     bytes

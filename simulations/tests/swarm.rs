@@ -1,7 +1,7 @@
 //! Random scenarios: the seed determines nodes, faults and load.
 
 use crate::{each_seed, known_failures};
-use shoal::sim::swarm;
+use shoal_simulator::swarm;
 use xxhash_rust::xxh3::xxh3_64;
 
 #[test]

@@ -2,10 +2,10 @@
 //! two members.
 
 use crate::{add, converge, each_seed, ms, no_false_failures, secs};
-use shoal::core::{Agent, Config};
-use shoal::model::{NodeKey, Rtt};
-use shoal::sim::scenario::cluster;
-use shoal::sim::{Conditions, HostId, Impairment, Latency, Links, World};
+use shoal_protocol::core::{Agent, Config};
+use shoal_protocol::model::{NodeKey, Rtt};
+use shoal_simulator::scenario::cluster;
+use shoal_simulator::{Conditions, HostId, Impairment, Latency, Links, World};
 use std::time::Duration;
 
 const NODES: usize = 40;

@@ -1,9 +1,9 @@
 //! Hosts that take the address of another one: replaced containers and renamed hosts.
 
 use crate::{converge, each_seed, ms, register, secs, settled};
-use shoal::model::{InstanceId, LocalCommand};
-use shoal::sim::scenario::service;
-use shoal::sim::{Conditions, Contact, HostId, NodeSpec, World};
+use shoal_protocol::model::{InstanceId, LocalCommand};
+use shoal_simulator::scenario::service;
+use shoal_simulator::{Conditions, Contact, HostId, NodeSpec, World};
 use std::net::SocketAddr;
 use std::time::Duration;
 

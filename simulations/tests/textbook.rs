@@ -4,10 +4,10 @@
 //! Every tolerance is several standard errors of the measured mean.
 
 use crate::{ms, secs};
-use shoal::core::{Config, Settings};
-use shoal::model::MemberStatus;
-use shoal::sim::scenario::cluster;
-use shoal::sim::{Conditions, Contact, HostId, Mode, NodeSpec, World, seed as seeds};
+use shoal_protocol::core::{Config, Settings};
+use shoal_protocol::model::MemberStatus;
+use shoal_simulator::scenario::cluster;
+use shoal_simulator::{Conditions, Contact, HostId, Mode, NodeSpec, World, seed as seeds};
 use std::time::Duration;
 
 /// A settled cluster without services.

@@ -1,9 +1,9 @@
 //! Processes that hang or lack CPU time, slow network links, and hostile senders.
 
 use crate::{converge, each_seed, ms, no_false_failures, secs, settled, stays_converged};
-use shoal::core::Config;
-use shoal::model::MemberStatus;
-use shoal::sim::{Action, Conditions, Expectation, HostId, HostileKind, Scenario, World};
+use shoal_protocol::core::Config;
+use shoal_protocol::model::MemberStatus;
+use shoal_simulator::{Action, Conditions, Expectation, HostId, HostileKind, Scenario, World};
 use std::time::Duration;
 
 fn quiet(name: &str, seed: u64, count: usize) -> (World, Vec<HostId>) {
@@ -99,9 +99,9 @@ fn hostile_senders_evict_no_member() {
 fn one_of_two_cloned_nodes_gives_up_its_name() {
     each_seed(3, |seed| {
         let cloned = HostId(3);
-        let twin = shoal::sim::NodeSpec {
-            join: vec![shoal::sim::Contact::Host(HostId(0))],
-            ..shoal::sim::NodeSpec::named("n1")
+        let twin = shoal_simulator::NodeSpec {
+            join: vec![shoal_simulator::Contact::Host(HostId(0))],
+            ..shoal_simulator::NodeSpec::named("n1")
         };
         let report = Scenario::new("conditions::one_of_two")
             .nodes(3, &Config::default(), ms(100))
