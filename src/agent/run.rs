@@ -14,7 +14,7 @@ use super::config::{AgentConfig, JoinCommand, Remark};
 use super::error::StartError;
 use super::logging::LogControl;
 use super::passed::PassedSockets;
-use super::shell::{Running, Shell, Wiring};
+use super::shell::{ApiBuilder, Running, Shell, Wiring};
 use super::systemd::notify;
 use super::trial;
 use crate::api::Api;
@@ -46,7 +46,7 @@ pub fn run<F>(args: &AgentArgs, api: F, out: &mut dyn Write, err: &mut dyn Write
 where
     F: FnOnce(ApiParts) -> Api,
 {
-    match start_and_wait(args, api, out) {
+    match start_and_wait(args, Box::new(api), out) {
         Ok(code) => code,
         Err(error) => {
             write_error(err, &error);
@@ -115,10 +115,11 @@ fn write_error(err: &mut dyn Write, error: &dyn std::fmt::Display) {
     let _ = writeln!(err, "shoal: error: {}", visible(&without_keys(&error.to_string())));
 }
 
-fn start_and_wait<F>(args: &AgentArgs, api: F, out: &mut dyn Write) -> Result<ExitCode, StartError>
-where
-    F: FnOnce(ApiParts) -> Api,
-{
+fn start_and_wait(
+    args: &AgentArgs,
+    api: ApiBuilder<'_>,
+    out: &mut dyn Write,
+) -> Result<ExitCode, StartError> {
     // First, because descriptors that are opened later could have the numbers of missing ones.
     let passed = PassedSockets::take()?;
     let config = AgentConfig::load(args)?;

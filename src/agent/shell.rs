@@ -58,6 +58,9 @@ impl<'a> Wiring<'a, fn(ApiParts) -> Api> {
     }
 }
 
+/// [`Wiring::api`] without its type. Generic code is compiled in the caller's crate, with everything that it starts.
+pub(super) type ApiBuilder<'a> = Box<dyn FnOnce(ApiParts) -> Api + 'a>;
+
 /// Starts agents.
 #[derive(Debug)]
 pub struct Shell;
@@ -82,18 +85,20 @@ impl Shell {
     where
         F: FnOnce(ApiParts) -> Api,
     {
-        Self::start_on(PassedSockets::default(), config, wiring)
+        let Wiring { runtime, api, log, interference } = wiring;
+        Self::start_on(
+            PassedSockets::default(),
+            config,
+            Wiring { runtime, api: Box::new(api), log, interference },
+        )
     }
 
     /// Like [`Self::start`], on the sockets of the service manager where they fit.
-    pub(super) fn start_on<F>(
+    pub(super) fn start_on(
         passed: PassedSockets,
         config: AgentConfig,
-        wiring: Wiring<'_, F>,
-    ) -> Result<Running, StartError>
-    where
-        F: FnOnce(ApiParts) -> Api,
-    {
+        wiring: Wiring<'_, ApiBuilder<'_>>,
+    ) -> Result<Running, StartError> {
         let addresses = AgentAddresses::find(&config)?;
         let bound = BoundNode::new(setup(&config, &addresses))?;
         let listeners = Listeners::open(passed, &config, &addresses)?;

@@ -1,11 +1,11 @@
 //! The hosts of the demonstration. Each has an agent, its services, and an observer that watches through the
 //! agent.
 
+use super::ApiFactory;
 use super::observer::{self, Dated};
 use super::service::{RunningInstance, registration};
 use super::shop::{DemoHost, DemoInstance};
-use crate::agent::{AgentArgs, AgentConfig, ApiParts, Running, Shell, Wiring};
-use crate::api::Api;
+use crate::agent::{AgentArgs, AgentConfig, Running, Shell, Wiring};
 use crate::client::{Client, LookupPurpose};
 use crate::testing::{Access, Network};
 use std::collections::BTreeMap;
@@ -23,14 +23,14 @@ const END_MAX: Duration = Duration::from_millis(500);
 const DOWNTIME: Duration = Duration::from_millis(300);
 
 /// What all hosts share.
-#[derive(Debug, Clone)]
-pub(super) struct Site<F> {
+#[derive(Clone)]
+pub(super) struct Site {
     pub(super) dir: PathBuf,
     pub(super) profile: &'static str,
     pub(super) network: Arc<Network>,
     pub(super) news: mpsc::Sender<Dated>,
     /// Creates the API of an agent.
-    pub(super) api: F,
+    pub(super) api: ApiFactory,
 }
 
 /// One host.
@@ -90,10 +90,7 @@ impl Machine {
     }
 
     /// Starts the agent if it is not running. It joins through `join`.
-    pub(super) async fn start_agent<F>(&mut self, site: &Site<F>, join: &[SocketAddr]) -> Result<(), String>
-    where
-        F: Fn(ApiParts) -> Api + Clone + Send + 'static,
-    {
+    pub(super) async fn start_agent(&mut self, site: &Site, join: &[SocketAddr]) -> Result<(), String> {
         if self.agent.is_none() {
             // Another process may have taken one of its ports while it was down.
             let mut process = self.launch(site, join).await;
@@ -136,10 +133,7 @@ impl Machine {
         Ok(())
     }
 
-    async fn launch<F>(&self, site: &Site<F>, join: &[SocketAddr]) -> Result<DemoProcess, String>
-    where
-        F: Fn(ApiParts) -> Api + Clone + Send + 'static,
-    {
+    async fn launch(&self, site: &Site, join: &[SocketAddr]) -> Result<DemoProcess, String> {
         let any = || "127.0.0.1:0".to_owned();
         let is_first = DemoHost::all().next() == Some(self.host);
         let args = AgentArgs {
@@ -166,7 +160,7 @@ impl Machine {
         // Starting writes files, and an error drops a runtime. Neither is allowed in an async task.
         let started = tokio::task::spawn_blocking(move || {
             let interference = Some(Arc::new(access) as _);
-            Shell::start(config, Wiring { runtime: &handle, api, log: None, interference })
+            Shell::start(config, Wiring { runtime: &handle, api: &*api, log: None, interference })
         });
         let mut process = match started.await {
             Ok(Ok(running)) => DemoProcess { running, runtime: Some(runtime), _observer: JoinSet::new() },

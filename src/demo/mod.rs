@@ -41,6 +41,7 @@ use std::io::{self, IsTerminal, Write, stdin, stdout};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Threads for shoppers, services and observers; agents have their own.
@@ -61,6 +62,15 @@ pub fn run<F>(args: &DemoArgs, api: F, out: &mut dyn Write, err: &mut dyn Write)
 where
     F: Fn(ApiParts) -> Api + Clone + Send + 'static,
 {
+    // The lock makes up for `F` not being `Sync`.
+    let api = Mutex::new(api);
+    run_with(args, Arc::new(move |parts| api.lock().unwrap_or_else(PoisonError::into_inner)(parts)), out, err)
+}
+
+/// Creates the API of each agent. With a type parameter instead, the caller's crate would compile the whole demo.
+type ApiFactory = Arc<dyn Fn(ApiParts) -> Api + Send + Sync>;
+
+fn run_with(args: &DemoArgs, api: ApiFactory, out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
     let print_error = |err: &mut dyn Write, error: &str| {
         // If standard error is closed as well, the exit code has to suffice.
         writeln!(err, "shoal: {error}").ok();
@@ -92,15 +102,12 @@ where
     }
 }
 
-async fn play<F>(
+async fn play(
     args: &DemoArgs,
     steps: Option<Vec<ScriptStep>>,
-    api: F,
+    api: ApiFactory,
     out: &mut dyn Write,
-) -> Result<DemoOutcome, String>
-where
-    F: Fn(ApiParts) -> Api + Clone + Send + 'static,
-{
+) -> Result<DemoOutcome, String> {
     // Handle signals before anything is bound or written, so that an early signal leaves no files.
     let mut signals = DemoSignals::install().map_err(|e| format!("cannot receive signals: {e}"))?;
     let profile = match args.profile.as_str() {

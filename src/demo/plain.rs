@@ -5,8 +5,6 @@ use super::script::ScriptStep;
 use super::shop::DemoHost;
 use super::stage::DemoStage;
 use super::story::Story;
-use crate::agent::ApiParts;
-use crate::api::Api;
 use std::io::{self, Write};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -15,14 +13,11 @@ use tokio::time::Instant;
 const TICK: Duration = Duration::from_millis(50);
 
 /// Plays `steps` and returns whether all steps succeeded. Ends early when `out` is closed.
-pub(super) async fn play<F>(
-    stage: &mut DemoStage<F>,
+pub(super) async fn play(
+    stage: &mut DemoStage,
     steps: Vec<ScriptStep>,
     out: &mut dyn Write,
-) -> io::Result<bool>
-where
-    F: Fn(ApiParts) -> Api + Clone + Send + 'static,
-{
+) -> io::Result<bool> {
     welcome(stage, out)?;
     let mut story = Story::new(steps);
     let mut seen = 0;
@@ -46,10 +41,7 @@ where
     Ok(!story.failed && !stage.board.unsettled)
 }
 
-fn welcome<F>(stage: &DemoStage<F>, out: &mut dyn Write) -> io::Result<()>
-where
-    F: Fn(ApiParts) -> Api + Clone + Send + 'static,
-{
+fn welcome(stage: &DemoStage, out: &mut dyn Write) -> io::Result<()> {
     writeln!(out, "shoal demo: a shop on five agents in this process, profile {}", stage.profile())?;
     for (host, socket) in DemoHost::all().zip(stage.sockets()) {
         let instances: Vec<&str> = host.instances().map(super::shop::DemoInstance::id).collect();

@@ -1,5 +1,6 @@
 //! Carries out actions on the shop, and keeps the board up to date.
 
+use super::ApiFactory;
 use super::agents::{Machine, Site};
 use super::board::{DemoModel, Tone};
 use super::observer::Dated;
@@ -8,8 +9,6 @@ use super::script::{Act, MaintenanceTarget};
 use super::shop::{DemoHost, HOSTS};
 use super::shoppers::Shoppers;
 use super::truth::{DemoAgentState, Truth};
-use crate::agent::ApiParts;
-use crate::api::Api;
 use crate::testing::Network;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -29,10 +28,10 @@ const REMOVALS: usize = 20;
 const BETWEEN_REMOVALS: Duration = Duration::from_millis(20);
 
 /// The shop with everything around it.
-pub(super) struct DemoStage<F> {
+pub(super) struct DemoStage {
     pub(super) board: DemoModel,
     began: Instant,
-    site: Site<F>,
+    site: Site,
     machines: Vec<Machine>,
     news: mpsc::Receiver<Dated>,
     requests: mpsc::Receiver<(Instant, SaleRequest)>,
@@ -43,12 +42,9 @@ pub(super) struct DemoStage<F> {
     stopped: Option<DemoHost>,
 }
 
-impl<F> DemoStage<F>
-where
-    F: Fn(ApiParts) -> Api + Clone + Send + 'static,
-{
+impl DemoStage {
     /// Prepares the shop; nothing runs yet.
-    pub(super) fn new(profile: &'static str, api: F) -> Result<Self, String> {
+    pub(super) fn new(profile: &'static str, api: ApiFactory) -> Result<Self, String> {
         let dir = tempfile::Builder::new()
             .prefix("shoal-demo-")
             .tempdir()

@@ -2,8 +2,6 @@
 
 use super::script::{Act, ScriptStep};
 use super::stage::DemoStage;
-use crate::agent::ApiParts;
-use crate::api::Api;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -74,10 +72,7 @@ impl Story {
     }
 
     /// Performs the next step if it is due. Returns whether the story is over.
-    pub(super) async fn advance<F>(&mut self, stage: &mut DemoStage<F>) -> bool
-    where
-        F: Fn(ApiParts) -> Api + Clone + Send + 'static,
-    {
+    pub(super) async fn advance(&mut self, stage: &mut DemoStage) -> bool {
         stage.follow_outside_commands().await;
         match self.next(stage.board.is_settled(), Instant::now()) {
             StoryAction::Act(act) => self.failed |= !stage.act(&act).await,

@@ -8,8 +8,6 @@ use super::script::ScriptStep;
 use super::shop::{DemoHost, HOSTS};
 use super::stage::DemoStage;
 use super::story::Story;
-use crate::agent::ApiParts;
-use crate::api::Api;
 use crate::screen::Screen;
 use crossterm::event::EventStream;
 use futures_util::StreamExt;
@@ -55,14 +53,11 @@ impl DemoView {
 }
 
 /// Shows the shop until the user quits, and plays `steps` meanwhile.
-pub(super) async fn show<F>(
-    stage: &mut DemoStage<F>,
+pub(super) async fn show(
+    stage: &mut DemoStage,
     steps: Vec<ScriptStep>,
     signals: &mut DemoSignals,
-) -> io::Result<()>
-where
-    F: Fn(ApiParts) -> Api + Clone + Send + 'static,
-{
+) -> io::Result<()> {
     let mut screen = Screen::open()?;
     let mut typed = EventStream::new();
     let mut view = DemoView {
