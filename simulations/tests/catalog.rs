@@ -245,7 +245,7 @@ fn a_flood_of_changes_does_not_disturb_membership() {
         let (mut world, hosts) = settled(name, seed, 10, 4, Conditions::default());
         world.run_for(secs(5));
         // A false failure takes more than three seconds.
-        let lasts = secs(shoal_testkit::scaled(10).clamp(4, 10));
+        let lasts = secs(shoal_testkit::sized(4, 10));
         for kind in [LoadKind::Register, LoadKind::Flap, LoadKind::Change, LoadKind::Tags] {
             world.load(Load { hosts: hosts.clone(), kind, every: ms(2), lasts, at_once: 1 });
         }

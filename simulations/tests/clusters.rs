@@ -97,11 +97,13 @@ fn line_cut_for_an_hour_heals() {
     each_seed(2, |seed| {
         let (mut world, us, eu) = linked("clusters::line_cut_for_an_hour", seed);
         let cut = world.partition(&[&us, &eu]);
-        world.run_for(secs(1_800));
+        // Even the shortest cut outlasts `verify_max`.
+        let half = secs(shoal_testkit::sized(360, 1_800));
+        world.run_for(half);
         world.command(us[4], &register("web-new")).expect("accepted");
         world.command(us[5], &register("web-newer")).expect("accepted");
         world.command(us[6], &deregister("web6")).expect("accepted");
-        world.run_for(secs(1_800));
+        world.run_for(half);
         assert!(
             sees(&mut world, &eu, HOSTS, Health::Passing),
             "the last known state stays\nreplay: {}",
@@ -109,6 +111,6 @@ fn line_cut_for_an_hour_heals() {
         );
         world.lift(cut);
         let took = until(&mut world, secs(5), |world| sees(world, &eu, HOSTS + 1, Health::Passing));
-        println!("after an hour: right again {took:?} after the heal");
+        println!("right again {took:?} after the heal");
     });
 }

@@ -48,7 +48,8 @@ fn remembering_for(reap_after: Duration) -> Config {
 #[test]
 fn partition_of_a_day_heals() {
     each_seed(1, |seed| {
-        for (reap_after, count) in [(72 * HOUR, 2), (12 * HOUR, 4)] {
+        let lasts = HOUR * shoal_testkit::sized(4, 24) as u32;
+        for (reap_after, count) in [(lasts * 3, 2), (lasts / 2, 4)] {
             let name = "endurance::partition_of_a_day_heals";
             let config = remembering_for(reap_after);
             let (mut world, hosts) = large(name, seed, count, &config, Conditions::default());
@@ -56,7 +57,7 @@ fn partition_of_a_day_heals() {
             world.run_for(HOUR);
             world.command(hosts[0], &register("here")).expect("a cut-off agent keeps working");
             world.command(hosts[count - 1], &crate::deregister("s0")).expect("a cut-off agent keeps working");
-            world.run_for(24 * HOUR);
+            world.run_for(lasts);
             let before = sent(&world);
             world.heal();
             let took = converge(&mut world, secs(10));
@@ -160,7 +161,7 @@ fn hundreds_of_short_lived_nodes_do_not_exhaust_max_members() {
             (0..5).map(|n| world.add_host(spec(n, vec![Contact::Host(HostId(0))]))).collect();
         world.settle(&stable);
         world.run_for(secs(2));
-        for n in 5..405 {
+        for n in 5..5 + shoal_testkit::sized(200, 400) as usize {
             let passing = world.add_host(spec(n, vec![Contact::Host(HostId(n % 5))]));
             world.start(passing);
             let known = |w: &World, n: &HostId| w.status(*n, passing).is_some_and(MemberStatus::is_live);

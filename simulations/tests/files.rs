@@ -1,14 +1,35 @@
 //! The scenario files in `simulations`. Each must be valid, and a small sample of its runs must meet its
-//! expectations. At CI's depth, the sample exercises every table of expectations.
+//! expectations. At depth 100, the sample exercises every table of expectations.
 
 use shoal_simulator::Mode;
 use shoal_simulator::file::{Point, ScenarioFile, parse};
 use std::path::{Path, PathBuf};
 
-/// Largest number of seeds that CI runs for a file.
+/// Largest number of seeds that depth 100 runs for a file.
 const SEEDS_MAX: u64 = 3;
 
-fn files() -> Vec<ScenarioFile> {
+/// The slowest files, each with the text before its number of hosts, the least number, and the number in the file.
+const SCALED_HOSTS: [(&str, &str, u64, u64); 5] = [
+    ("s06_lifeguard_interval.toml", "count = ", 48, 128),
+    ("s07_cpu_starvation.toml", "count = ", 50, 100),
+    ("s08_bootstrap.toml", "n = [", 49, 119),
+    ("s10_flip_flop.toml", "n = [", 50, 100),
+    ("upgrade_in_steps.toml", "count = ", 60, 120),
+];
+
+fn with_scaled_hosts(name: &str, text: String) -> String {
+    let Some((_, key, least, full)) = SCALED_HOSTS.iter().find(|(file, ..)| *file == name) else {
+        return text;
+    };
+    let hosts = shoal_testkit::sized(*least, *full);
+    println!("{name} runs with {hosts} hosts instead of {full}");
+    let (before, after) =
+        text.rsplit_once(&format!("\n{key}{full}")).expect("the file has that number of hosts");
+    format!("{before}\n{key}{hosts}{after}")
+}
+
+/// `edit` gets the name and the text of each file.
+fn files(edit: fn(&str, String) -> String) -> Vec<ScenarioFile> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let entries = std::fs::read_dir(dir).expect("the directory of the scenarios");
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("it can be listed").path()).collect();
@@ -17,14 +38,14 @@ fn files() -> Vec<ScenarioFile> {
     let read = |path: &PathBuf| {
         let text = std::fs::read_to_string(path).expect("a scenario file can be read");
         let name = path.file_name().expect("it has a name").to_string_lossy();
-        parse(&format!("simulations/{name}"), &text).unwrap_or_else(|error| panic!("{error}"))
+        parse(&format!("simulations/{name}"), &edit(&name, text)).unwrap_or_else(|error| panic!("{error}"))
     };
     paths.iter().map(read).collect()
 }
 
 #[test]
 fn every_file_is_valid_and_has_a_description() {
-    let files = files();
+    let files = files(|_, text| text);
     assert!(files.len() >= 13, "the twelve experiments and the swarm are there");
     for file in files {
         assert!(!file.about.is_empty(), "{} says what it is about", file.name);
@@ -39,7 +60,7 @@ fn every_file_is_valid_and_has_a_description() {
 
 #[test]
 fn sample_of_every_file_meets_its_expectations() {
-    for file in files() {
+    for file in files(with_scaled_hosts) {
         for (point, mode) in shoal_testkit::sample(runs(&file).unwrap_or_else(|error| panic!("{error}"))) {
             for seed in 1..=file.sample_seeds.min(shoal_testkit::scaled(SEEDS_MAX)) {
                 let mut line = format!(

@@ -22,7 +22,7 @@ fn launch(world: &mut World, config: &Config, contact: HostId) -> HostId {
 #[test]
 fn hosts_that_know_only_a_program_form_one_cluster_and_then_run_it_once_a_minute() {
     each_seed(1, |seed| {
-        let count = scale::nodes();
+        let count = scale::nodes_at_depth();
         let mut world = World::new("fleets::hosts_that_know_only_a_program", seed, Conditions::default());
         let config = Config::default().with_join_program(true);
         let spec = |n| NodeSpec { config: config.clone(), ..NodeSpec::named(&format!("n{n}")) };
@@ -72,14 +72,14 @@ fn partition_heals_within_seconds_after_hundreds_of_hosts_have_vanished() {
         let hosts: Vec<HostId> = (0..4).map(|_| launch(&mut world, &config, seeds[0])).collect();
         world.run_for(secs(2));
         world.power_off(seeds[0]);
-        for batch in 0..100 {
+        for batch in 0..shoal_testkit::sized(70, 100) as usize {
             let spots: Vec<HostId> = (0..3).map(|_| launch(&mut world, &config, hosts[batch % 4])).collect();
             world.run_for(secs(1));
             spots.into_iter().for_each(|spot| world.power_off(spot));
             world.run_for(secs(5));
         }
         converge(&mut world, secs(60));
-        for _ in 0..4 {
+        for _ in 0..shoal_testkit::sized(1, 4) {
             let cut = world.partition(&[&hosts[..2], &hosts[2..]]);
             world.run_for(secs(300));
             world.lift(cut);

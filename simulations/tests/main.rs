@@ -1,7 +1,7 @@
 //! Tests of whole clusters in virtual time. Every test runs the shipped agent, and the oracle checks every
 //! step. A broken invariant ends the test, whatever the test itself checks.
 //!
-//! `SIM_SEED=7 cargo test --test simulations NAME` replays one seed. `TEST_DEPTH=100` runs as many seeds as CI.
+//! `SIM_SEED=7 cargo test --test simulations NAME` replays one seed. `TEST_DEPTH=100` runs the full sizes.
 
 #![allow(clippy::print_stdout, reason = "the seed is printed before it runs")]
 #![allow(clippy::disallowed_methods, reason = "large runs say how long they took")]
@@ -51,7 +51,7 @@ const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-/// Runs `test` for the seeds of the current depth, which are `count` in CI. A count of 1 marks a test that is too large to
+/// Runs `test` for the seeds of the current depth, which are `count` at depth 100. A count of 1 marks a test that is too large to
 /// repeat at any depth. A failure does not stop the sweep, so that one long run finds all failing seeds.
 fn each_seed(count: u64, test: impl Fn(u64)) {
     let most = if count == 1 { 1 } else { usize::MAX };

@@ -1,6 +1,6 @@
 //! A cluster whose agents are short of CPU time recovers from each kind of trigger by itself.
 //!
-//! Each test runs 30 hosts. CI adds 100 and 300, and the deep run 1,000. With `--nocapture` each run prints its measurements.
+//! Each test runs 30 hosts. Depth 100 adds 100 and 300, and the deep run 1,000. With `--nocapture` each run prints its measurements.
 
 use crate::known_failures::{self, KnownFailures};
 use crate::silence::{opinions, time_until};

@@ -15,13 +15,19 @@ pub(crate) fn nodes() -> usize {
         .map_or(NODES, |n| n.parse().unwrap_or_else(|_| panic!("SIM_NODES={n}: expected a number")))
 }
 
+/// Like [`nodes`], but half as many at the default depth.
+pub(crate) fn nodes_at_depth() -> usize {
+    shoal_testkit::variable("SIM_NODES")
+        .unwrap_or_else(|| shoal_testkit::sized(NODES as u64 / 2, NODES as u64)) as usize
+}
+
 #[test]
 fn joining_node_learns_a_large_cluster_within_two_seconds() {
     each_seed(1, joiner);
 }
 
 fn joiner(seed: u64) {
-    let count = nodes();
+    let count = nodes_at_depth();
     let mut world = World::new("scale::joining_node_learns", seed, Conditions::default());
     let hosts = world.grow(count, &Config::default(), 1, ms(5), secs(60));
     world.run_for(secs(3));

@@ -63,7 +63,7 @@ impl TailCase {
         use TailFault::{BrokenLink, DeadHosts, Pauses, SlowHosts};
         let random = &mut SmallRng::seed_from_u64(seed);
         Self {
-            hosts: random.random_range(6..100),
+            hosts: random.random_range(6..shoal_testkit::sized(50, 100) as usize),
             distance: *[0, 0, 10, 40].choose(random).expect("there are choices"),
             has_zones: random.random_bool(0.7),
             loss: *[0.0, 0.01, 0.05].choose(random).expect("there are choices"),

@@ -7,7 +7,7 @@ use shoal_testkit::{seeds, variable};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-/// The size of CI's sweep. A smaller sweep need not exercise every rule.
+/// The size of the sweep at depth 100. A smaller sweep need not exercise every rule.
 const CI_DAYS: u64 = 20;
 
 /// A seed, the rule that its day breaks, and the harm to users.

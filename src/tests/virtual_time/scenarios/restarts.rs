@@ -193,7 +193,7 @@ async fn saved_port(day: &Rc<Day>) -> Value {
 #[test]
 fn file_stays_small_and_right_under_churn() {
     script(&DayPlan::calm(2), async |day| {
-        // From CI's depth upward, the changes add up to more than the limit.
+        // From depth 100 upward, the changes add up to more than the limit.
         let changes = scaled(250).min(10_000) as u16;
         churn(changes).await;
         assert!(with_file(day, SECOND, |file| file.size().unwrap()).unwrap() < 1 << 20);
