@@ -14,3 +14,9 @@ jobs:
     uses: ./.github/workflows/run.yml
     with:
       command: .ci/run --lane deep
+
+  advisories:
+    if: vars.SHOAL_CI == 'on'
+    uses: ./.github/workflows/run.yml
+    with:
+      command: .ci/run --lane audit

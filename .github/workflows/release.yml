@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        lane: [shipped, others, systems]
+        lane: [shipped, others, systems, seeds]
     uses: ./.github/workflows/run.yml
     with:
       command: .ci/run --lane ${{ matrix.lane }}

@@ -13,12 +13,16 @@ fn run_in(checkout: &Path, args: &[&str]) -> (Option<i32>, String) {
 
 /// Runs `.ci/run` with other steps.
 fn run(steps: &str, args: &[&str]) -> (Option<i32>, String) {
+    run_in(checkout_with(steps).path(), args)
+}
+
+fn checkout_with(steps: &str) -> tempfile::TempDir {
     let checkout = tempfile::tempdir().expect("a directory");
     let ci = checkout.path().join(".ci");
     fs::create_dir(&ci).expect("is made");
     fs::copy(root().join(".ci/run"), ci.join("run")).expect("is copied");
     fs::write(ci.join("steps"), steps).expect("is written");
-    run_in(checkout.path(), args)
+    checkout
 }
 
 /// The steps that passed, sorted.
@@ -32,7 +36,8 @@ const STEPS: &str = "
     step build landing a - 'touch binary; echo ran build'
     step lints landing a - 'echo ran lints'
     step dns landing b build 'test -e binary; echo ran dns'
-    step package release b build 'echo ran package'";
+    step package release b build 'echo ran package'
+    step deep nightly a build 'echo ran deep'";
 
 #[test]
 fn table_lists_every_step_with_its_tier() {
@@ -58,7 +63,8 @@ fn patch_with_the_planted_bugs_applies() {
 
 #[test]
 fn runs_a_tier_or_named_steps_with_what_they_need() {
-    let cases: [(&[&str], &[&str]); 5] = [
+    let cases: [(&[&str], &[&str]); 6] = [
+        (&["--nightly"], &["build", "deep"]),
         (&["--lane", "b"], &["build", "dns", "package"]),
         (&[], &["build", "dns", "lints"]),
         (&["--release"], &["build", "dns", "lints", "package"]),
@@ -93,12 +99,48 @@ fn continues_after_failures_and_lists_them_last() {
 }
 
 #[test]
+fn resume_skips_what_has_passed_for_the_same_files() {
+    let checkout = checkout_with(
+        "builds build
+        step build landing a - 'echo ran build'
+        step lints landing a - 'echo ran lints'
+        step package release b build,lints 'test -e .git/fixed; echo ran package'
+        step editor nightly a - 'touch edited; echo ran editor'",
+    );
+    let init = "git init -q && git add . && git -c user.name=a -c user.email=a@b -c commit.gpgsign=false commit -qm a";
+    let cases: [(&str, &str, i32, &[&str]); 10] = [
+        (init, "--release", 1, &["build", "lints"]),
+        ("touch .git/fixed", "--release --resume", 0, &["build", "package"]),
+        ("", "--resume --release", 0, &[]),
+        ("", "lints", 0, &["lints"]),
+        ("rm .git/fixed", "package", 1, &["build", "lints"]),
+        ("", "--resume package", 1, &["build"]),
+        ("touch untracked", "--resume", 0, &["build", "lints"]),
+        ("echo >>.ci/steps", "--resume", 0, &["build", "lints"]),
+        ("", "editor", 0, &["editor"]),
+        ("rm edited", "--resume editor", 0, &["editor"]),
+    ];
+    for (change, args, code, expected) in cases {
+        assert!(
+            Command::new("sh").args(["-c", change]).current_dir(&checkout).status().expect("runs").success()
+        );
+        let (status, output) = run_in(checkout.path(), &Vec::from_iter(args.split(' ')));
+        assert_eq!(
+            (status, passed(&output).as_slice()),
+            (Some(code), expected),
+            "{change}; {args}:\n{output}"
+        );
+    }
+}
+
+#[test]
 fn mistakes_run_nothing() {
-    let cases: [(&str, &[&str], &str); 7] = [
+    let cases: [(&str, &[&str], &str); 8] = [
+        (STEPS, &["--resume"], "expected a Git checkout"),
         (STEPS, &["--lane", "c"], "'c' is not a lane: expected one of a b"),
         (STEPS, &["lints", "dsn"], "'dsn' is not a step: expected one of build lints dns package"),
         (STEPS, &[""], "'' is not a step"),
-        (STEPS, &["--release", "dns"], "'--release': expected --release or --list alone"),
+        (STEPS, &["--release", "dns"], "'--release': expected --nightly, --release or --list alone"),
         ("step a landing x b true; step b landing x - true", &[], "declared before it"),
         ("step a release x - true; step b landing x a true", &[], "needs release step a"),
         ("step a landing x - echo ran a", &[], "expected NAME TIER LANE NEEDS COMMAND"),

@@ -28,7 +28,7 @@ def pytest_sessionstart(session: pytest.Session) -> None:
     if os.geteuid() != 0:
         raise pytest.UsageError("expected to run as root, because system tests create namespaces")
     if not (options.shoal.is_file() and os.access(options.shoal, os.X_OK)):
-        raise pytest.UsageError(f"--shoal={options.shoal}: expected a binary, such as `cargo build` makes")
+        raise pytest.UsageError(f"--shoal={options.shoal}: expected a binary, as `cargo test --no-run` makes")
     for pair in options.set:
         if not pair.partition("=")[2].isdecimal():
             raise pytest.UsageError(f"--set={pair}: expected NAME=NUMBER")
