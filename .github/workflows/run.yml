@@ -18,23 +18,31 @@ jobs:
       image: rust:1.95-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      # Caches are saved in reverse order, and this one first deletes all other files in `target`. Released files are built
+      # without it.
+      - if: ${{ !inputs.upload }}
+        uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ inputs.command }}
+          cache-on-failure: true
       # The upgrade tests build each earlier release once.
-      - uses: actions/cache@v4
+      - uses: actions/cache@v6
         with:
           path: target/releases/*/shoal
           key: releases-${{ hashFiles('.ci/release') }}-${{ inputs.command }}
       - run: git config --global --add safe.directory '*' && rustup component add clippy rustfmt
       - run: ${{ inputs.command }}
       - if: inputs.upload
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: release-files
           path: ${{ inputs.upload }}
+          if-no-files-found: error
