@@ -144,7 +144,8 @@ class Incidents:
         expect_text(page, ".tile-degraded", "None of 1")
         here.register("db", ID="db-a", Meta={"shoal-priority": "2"})
         expect_bar(page, 1, "passing critical passing excluded")
-        expect_bar(page, 2, "excluded standby maintenance standby excluded standby")
+        # Priority 1 is the lowest now, so it marks the primary.
+        expect_bar(page, 2, "excluded standby maintenance standby excluded passing")
 
         click(page, ".segment.state-maintenance")
         expect_text(page, ".moment", "got 0 of 2 instances.*disk full.*kernel")
@@ -161,7 +162,7 @@ class Incidents:
 
         here.kill()
         here = self.checks.cluster.start("db-host-1", http_port=self.port, join=there.gossip)
-        expect_bar(page, 2, ".* unknown .*standby")
+        expect_bar(page, 2, ".* unknown .*passing")
         click(page, ".segment.state-unknown")
         expect_text(page, ".moment", "what callers got is unknown")
         self._finish(page, here, there, allowed=("ERR_CONNECTION", "ERR_EMPTY_RESPONSE", "ERR_INCOMPLETE"))
