@@ -111,7 +111,9 @@ impl Rendering {
             } else if gaps.hides_writer(data) {
                 rendering.unconfirmed_writers.push(topic.to_string());
             }
-            if topic.ambiguous_name().is_some_and(|name| table.seen().awaited_cluster(name).is_some()) {
+            // A number, as in `worker@1`, is far more likely the instance of a systemd unit than a cluster.
+            let cluster = topic.ambiguous_name().and_then(|name| table.seen().awaited_cluster(name));
+            if cluster.is_some_and(|cluster| cluster.contains(char::is_alphabetic)) {
                 rendering.awaited_link = Some(topic.to_string());
             }
         }

@@ -119,9 +119,16 @@ async fn inherited_file_keeps_its_addresses_while_a_link_is_unknown() {
 
 #[tokio::test]
 async fn inherited_file_in_which_the_name_was_empty_follows_the_catalog() {
-    let world = World::new(&(ids_of("worker@1") + &ids_of("web")));
+    let world = World::new(&(ids_of("worker@mail") + &ids_of("web")));
     world.write("out", ";w0;");
     assert_eq!(world.once(&[]).await.0, Exit::Done);
     world.web(&["10.0.0.5"]);
     assert_eq!((world.once(&[]).await.0, world.read("out").as_str()), (Exit::Done, ";;"));
+}
+
+#[tokio::test]
+async fn numbered_name_holds_back_no_inherited_file() {
+    let world = World::new(&(ids_of("worker@1") + &ids_of("web")));
+    world.write("out", ";w0w1;");
+    assert_eq!((world.once(&[]).await.0, world.read("out").as_str()), (Exit::Done, ";w0;"));
 }
