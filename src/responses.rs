@@ -3,11 +3,12 @@
 //! Every field has a default, because the agent may be older than the command.
 
 use crate::history::{Routing, RoutingRow, when};
-use crate::model::RestartForecast;
+use crate::model::{RestartForecast, is_loopback};
 use crate::os::shell_word;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 
 macro_rules! responses {
     ($($(#[$meta:meta])* $name:ident $(<$param:ident = $default:ty>)? {
@@ -41,6 +42,7 @@ responses! {
         catalog_state: Option<String>,
         cut_off: bool,
         unconfirmed_writers: Vec<String>,
+        presumed_writers: Vec<String>,
         missing_members: Vec<String>,
         gossip_only_members: Vec<String>,
         uptime_s: f64,
@@ -180,6 +182,21 @@ responses! {
     SelfMember { #[serde(rename = "Addr")] addr: String }
     SelfConfig { #[serde(rename = "NodeName")] node_name: String }
     ShownSettings { dns: Option<String>, dns_domain: Option<String>, prefer: Option<bool>, reads_files: Option<bool> }
+}
+
+/// The warning for an instance at a loopback address, if its `node` has another kind of address.
+pub(crate) fn loopback_warning(address: &str, port: u16, node: IpAddr) -> Option<String> {
+    if !is_loopback(address) || node.is_loopback() {
+        return None;
+    }
+    let endpoint = match address.parse() {
+        Ok(ip) => SocketAddr::new(ip, port).to_string(),
+        Err(_) => format!("{address}:{port}"),
+    };
+    Some(format!(
+        "other hosts also receive {endpoint}, a loopback address that leads each of them to itself: without an address (--address) they \
+         receive this node's address, {node}"
+    ))
 }
 
 impl ProtectedRow {

@@ -42,6 +42,10 @@ pub(crate) fn status(call: &Call) -> HandlerResult {
         catalog_state: Some(view.catalog_state().as_str().to_owned()),
         cut_off: view.catalog_state() == CatalogState::CutOff,
         unconfirmed_writers: view.unconfirmed_writers().into_iter().map(str::to_owned).collect(),
+        presumed_writers: (view.unconfirmed_writers().into_iter())
+            .filter_map(|service| view.presumed_writer(service))
+            .map(|(node, id)| format!("{node}/{id}"))
+            .collect(),
         missing_members: view.missing_members().iter().map(ToString::to_string).collect(),
         gossip_only_members: view.gossip_only_members().map(str::to_owned).collect(),
         uptime_s: call.app.started.elapsed().as_secs_f64(),

@@ -1,6 +1,7 @@
 //! What an agent without its cluster's catalog cannot tell a template.
 
 use super::table::{TemplateData, TemplateInstance};
+use super::work::RenderMode;
 use crate::client::Status;
 use crate::model::CatalogState;
 use serde::Deserialize;
@@ -9,8 +10,8 @@ use serde::Deserialize;
 pub(super) const GAP_ADVICE: &str =
     "see `shoal doctor`, and run `shoal join --stop-waiting` if the missing hosts are gone for good";
 
-/// A restarted agent confirms a writer within this time, even if its peers are slow. Until then files keep their writer,
-/// because a pool closes all its connections when the writer disappears.
+/// A restarted agent confirms a writer within this time, even if its peers are slow. Until then files keep a writer that
+/// nothing contradicts, because a pool closes all its connections when the writer disappears.
 const CONFIRMATION_MAX_S: f64 = 3.0;
 
 /// The fields of the agent's status that change what a response means.
@@ -21,18 +22,31 @@ pub(super) struct CatalogGaps {
     pub(super) cut_off: bool,
     catalog_state: String,
     unconfirmed_writers: Vec<String>,
-    /// The agent has only just restarted, and will probably confirm those writers.
-    #[serde(skip)]
-    pub(super) is_confirming: bool,
+    /// Empty unless files may keep these, because the agent has only just restarted.
+    presumed_writers: Vec<String>,
 }
 
 impl CatalogGaps {
     /// Older agents lack some of the fields, and so report no gaps.
-    pub(super) fn of(status: &Status) -> Self {
-        let gaps = Self::deserialize(&status.all).unwrap_or_default();
+    pub(super) fn of(status: &Status, mode: RenderMode) -> Self {
+        let mut gaps = Self::deserialize(&status.all).unwrap_or_default();
         let has_just_started =
             status.all["uptime_s"].as_f64().is_some_and(|uptime_s| uptime_s < CONFIRMATION_MAX_S);
-        Self { is_confirming: has_just_started && !gaps.unconfirmed_writers.is_empty(), ..gaps }
+        // After `--once`, nobody would remove the writer if the confirmation failed.
+        if !has_just_started || mode == RenderMode::Once || gaps.cut_off {
+            gaps.presumed_writers.clear();
+        }
+        gaps
+    }
+
+    /// Whether the last rendering can fill any of the gaps.
+    pub(super) const fn needs_last_rendering(&self) -> bool {
+        self.cut_off || !self.presumed_writers.is_empty()
+    }
+
+    /// Whether the agent is about to confirm the instance as its service's single writer.
+    pub(super) fn presumes_writer(&self, row: &TemplateInstance) -> bool {
+        self.presumed_writers.contains(&format!("{}/{}", row.node, row.id))
     }
 
     /// Whether the agent still waits for other hosts. No event reports the end of that wait.

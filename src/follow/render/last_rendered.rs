@@ -6,6 +6,7 @@
 //! The data counts only while the output file has the text that was rendered from it. So after a crash between the two writes,
 //! a downgrade or an operator's edit, the data is missing rather than wrong, and the whole output file stays.
 
+use super::gaps::CatalogGaps;
 use super::table::{TemplateData, TemplateInstance, TemplateTopic};
 use super::target::{self, beside, place_of};
 use crate::edge::disk::{OpenMode, disk};
@@ -40,6 +41,22 @@ impl LastRendered {
             Ok(Self(topics))
         };
         read().unwrap_or_default()
+    }
+
+    /// The saved rows of `topic`, if the agent is about to confirm their single writer.
+    pub(super) fn keep_writer(
+        &mut self,
+        topic: &TemplateTopic,
+        known: &TemplateData,
+        gaps: &CatalogGaps,
+    ) -> Option<TemplateData> {
+        let saved = self.0.remove(topic).filter(|_| gaps.hides_writer(known))?;
+        let (TemplateData::Instances(before, _), TemplateData::Instances(rows, _)) = (&saved, known) else {
+            return None;
+        };
+        let writer = rows.iter().find(|row| gaps.presumes_writer(row))?;
+        let usable = before.iter().filter(|row| row.is_usable()).map(|row| &row.endpoint);
+        usable.eq([&writer.endpoint]).then_some(saved)
     }
 
     /// Adds the saved rows of `topic` to the part that the agent knows. Returns `None` if the topic was not saved.

@@ -51,12 +51,13 @@ impl Rendering {
         let mut worker =
             Worker::start(&job).await.map_err(|error| cannot("start a process to render it", error))?;
         let mut last = LastRendered::default();
-        if gaps.cut_off && !file.is_printed() {
+        if gaps.needs_last_rendering() && !file.is_printed() {
             last = task::block(|| LastRendered::load(&file.out)).await;
         }
         let mut completed = BTreeMap::new();
         // The template will ask the same questions as last time, so send these answers at once.
-        let mut answers: NewTemplateData<'_> = table.known().collect();
+        let mut answers: NewTemplateData<'_> =
+            table.known().filter(|(_, data)| !gaps.hides_writer(data)).collect();
         for _ in 0..=ROUNDS_MAX {
             let (reply, text) = worker.render(&answers).await;
             table.note_used(&reply.asked).map_err(failed)?;
@@ -83,11 +84,13 @@ impl Rendering {
                 }
                 let own_node =
                     if topic.names_cluster(table.seen()) { None } else { Some(gaps.node.as_str()) };
-                if let Some(known) = table.partial(topic)
-                    && let Some(data) = last.complete(topic, known, own_node)
-                {
-                    completed.insert(topic.clone(), data);
-                }
+                let saved = match table.partial(topic) {
+                    Some(known) => last.complete(topic, known, own_node),
+                    None => {
+                        table.get_entry(topic).and_then(|(_, known)| last.keep_writer(topic, known, gaps))
+                    }
+                };
+                completed.extend(saved.map(|data| (topic.clone(), data)));
             }
             answers = data_of(&missing, &completed, table);
         }
@@ -104,10 +107,10 @@ impl Rendering {
         let used = data_of(asked, completed, table);
         let mut rendering = Self { data: last_rendered::encode(&text, &used), text, ..Self::default() };
         for (topic, data) in used {
-            if completed.contains_key(topic) {
-                rendering.kept.push(topic.to_string());
-            } else if table.partial(topic).is_some() {
-                rendering.unsaved.push(topic.to_string());
+            if table.partial(topic).is_some() {
+                let topics =
+                    if completed.contains_key(topic) { &mut rendering.kept } else { &mut rendering.unsaved };
+                topics.push(topic.to_string());
             } else if gaps.hides_writer(data) {
                 rendering.unconfirmed_writers.push(topic.to_string());
             }
@@ -123,10 +126,6 @@ impl Rendering {
     /// Whether the text shows something as empty that is merely unknown.
     pub(super) const fn has_holes(&self) -> bool {
         !self.unsaved.is_empty()
-    }
-
-    pub(super) const fn lacks_writer(&self) -> bool {
-        !self.unconfirmed_writers.is_empty()
     }
 
     /// What the agent could not tell, as an error message.

@@ -140,7 +140,7 @@ impl Work {
     /// Whether the next pass would find other gaps than the last one did. Returns `None` if a signal ended the request.
     pub(super) async fn have_gaps_changed(&mut self) -> Option<bool> {
         let status = self.attention.or_stopped(self.client.status()).await?;
-        Some(status.is_ok_and(|status| CatalogGaps::of(&status) != self.gaps))
+        Some(status.is_ok_and(|status| CatalogGaps::of(&status, self.mode) != self.gaps))
     }
 
     /// Renders every template, and runs the `--exec` command if a file was replaced.
@@ -156,7 +156,7 @@ impl Work {
                 Some(Ok(status)) if status.catching_up => return Ok(RenderPass::TooEarly),
                 Some(Ok(status)) => {
                     self.is_fresh = false;
-                    self.gaps = CatalogGaps::of(&status);
+                    self.gaps = CatalogGaps::of(&status, self.mode);
                     if !std::mem::take(&mut self.provisional).is_empty() || self.gaps != earlier_gaps {
                         self.table.forget_all();
                     }
@@ -344,9 +344,6 @@ impl Work {
             Ok(rendering) => rendering,
             Err(outcome) => return Ok(outcome),
         };
-        if rendering.lacks_writer() && self.gaps.is_confirming && exists && self.mode != RenderMode::Once {
-            return Ok(TemplateOutcome::Unchanged);
-        }
         if let Some(gap) = rendering.gap() {
             // A missing file is written even with holes, because a program may not start without it.
             if rendering.has_holes() && (exists || self.mode == RenderMode::Once) {

@@ -11,9 +11,13 @@ const ALL: &str =
 impl World {
     /// Runs a renderer until it has written `text` and saved its data.
     async fn keep_until(&self, text: &str) {
+        self.keep_during(self.until("out", text)).await;
+    }
+
+    async fn keep_during(&self, wait: impl Future<Output = ()>) {
         let (signal, signals) = mpsc::unbounded_channel();
         let stop = async {
-            self.until("out", text).await;
+            wait.await;
             signal.send(Signal::SIGTERM).expect("the renderer runs");
         };
         let line = [&self.path("in"), &self.path("out"), "--debounce", "1ms"];
@@ -144,4 +148,33 @@ async fn file_keeps_its_writer_only_while_a_restarted_agent_may_still_confirm_it
     world.keep_until(";").await;
 
     assert!(restarted.elapsed().as_secs() >= 3);
+}
+
+#[tokio::test]
+async fn restarted_agent_keeps_only_the_writers_that_nothing_contradicts() {
+    let mut world = World::new(ALL);
+    for name in ["conflict", "moved", "same"] {
+        world.add("n1", name, name, true);
+    }
+    world.keep_until("conflict moved same w0 ;").await;
+
+    let restarted = std::time::Instant::now();
+    world.reboot(CatalogState::Restored);
+    for (id, name) in [("conflict", "conflict"), ("rival", "conflict"), ("same", "same")] {
+        world.add("n1", id, name, true);
+    }
+    let mut moved = service_record("moved", "moved", &[], 81);
+    moved.meta.insert(SINGLE_WRITER_KEY.to_owned(), "true".to_owned());
+    world.agent.world().service("n1", moved);
+    world.add("n1", "new", "new", false);
+    let first_change = async {
+        while !world.read("out").contains("new") {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+
+    world.keep_during(first_change).await;
+
+    let (text, is_late) = (world.read("out"), restarted.elapsed().as_secs() >= 3);
+    assert!(text == "new same ;" || (is_late && text == "new ;"), "{text}");
 }

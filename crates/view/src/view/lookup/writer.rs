@@ -114,6 +114,14 @@ impl View {
         self.services.keys().map(|name| &**name).filter(|name| self.awaits_writer(name)).collect()
     }
 
+    /// The node and ID of the instance that lacks only the confirmation to be the service's single writer.
+    #[doc(hidden)]
+    pub fn presumed_writer(&self, service: &str) -> Option<(&str, &str)> {
+        let mut instances = self.instances_of(service).zip(self.vetoes(service));
+        let ((node, instance), _) = instances.find(|(_, veto)| *veto == Some(WriterVeto::NoCatalog))?;
+        Some((node.record.name.as_str(), instance.record.id()))
+    }
+
     /// Whether the request gets nothing because a writer exists, or may exist, that must not be returned. No other cluster may
     /// take its place then.
     #[doc(hidden)]
