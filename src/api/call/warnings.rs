@@ -7,11 +7,10 @@ use crate::api::App;
 use crate::definition::warnings::{ignored_options, short_interval};
 use crate::model::{
     CheckStatus, EntryKey, MemberStatus, SINGLE_WRITER_KEY, ServiceDefinition, ServiceRecord, fault_in_dns,
-    is_loopback,
 };
+use crate::responses::loopback_warning;
 use crate::view::View;
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 
 /// Members that a warning names.
 const NAMED_MAX: usize = 8;
@@ -115,18 +114,7 @@ impl App {
 }
 
 fn loopback_address(view: &View, service: &ServiceRecord) -> Option<String> {
-    let node = view.own_member()?.member.addr.ip();
-    if !is_loopback(&service.address) || node.is_loopback() {
-        return None;
-    }
-    let endpoint = match service.address.parse() {
-        Ok(ip) => SocketAddr::new(ip, service.port).to_string(),
-        Err(_) => format!("{}:{}", service.address, service.port),
-    };
-    Some(format!(
-        "other hosts also receive {endpoint}, a loopback address that leads each of them to itself: without an address (--address) they \
-         receive this node's address, {node}"
-    ))
+    loopback_warning(&service.address, service.port, view.own_member()?.member.addr.ip())
 }
 
 /// A further instance of a single writer that passes before anything has checked it.

@@ -8,6 +8,7 @@ mod port;
 mod readiness;
 
 use super::heartbeat::Heartbeat;
+use super::place::AddressArgument;
 use super::register::print_warning;
 use crate::client::{
     ClaimPhase, ClaimTerms, Claimant, Client, Error, HeldInstance, ListenerOwner, Service, format_duration,
@@ -98,9 +99,10 @@ impl Hold {
         };
         if let Some(why) = refused.filter(|_| hold.claimant.standing().is_none()) {
             output.note(format_args!("{} is not registered yet: {why}; retrying", hold.id()));
-        }
-        if !output.is_quiet() {
-            print_warning(&hold.client, output);
+        } else {
+            AddressArgument::of(&hold.args.definition)
+                .print_warnings(&hold.client, &hold.args.target, output)
+                .await;
         }
         Ok(hold)
     }
