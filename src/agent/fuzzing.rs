@@ -2,17 +2,20 @@
 
 use super::config;
 use crate::core::Keyring;
+use crate::model::protection::{Protection, ServiceKey};
+use crate::model::remote_drains::DrainLedger;
 use crate::model::{Generation, Instant, KeyMaterial, LocalCommand, LocalState, NodeId, NodeName};
 use crate::node::clock::ClockReading;
 use crate::node::persist::{
-    Saved, StateAuthor, file_bytes, file_value, file_with, keyring_bytes, keyring_value, with_record,
+    Saved, StateAuthor, drains_value, file_bytes, file_value, file_with, keyring_bytes, keyring_value,
+    with_record,
 };
 use std::time::Duration;
 
 /// The state is saved and restored at the same moment, so no time passes.
 const MOMENT: ClockReading = ClockReading { now: Instant::START, unix_ms: 1_700_000_000_000 };
 
-/// Decodes the data as a state file, as a record of its journal, and as a keyring file.
+/// Decodes the data as a state file, a record of its journal, a keyring file, a file of remote drains and a service key.
 pub(crate) fn state_file(data: &[u8]) {
     survives(&with_record(saved(&LocalState::default()), data).restore(MOMENT));
     for file in [data.to_vec(), file_with(1, data), file_with(2, data)] {
@@ -22,6 +25,23 @@ pub(crate) fn state_file(data: &[u8]) {
         if let Some(ring) = keyring_value(&file) {
             keyring(&ring);
         }
+        if let Some(drains) = drains_value(&file) {
+            assert!(
+                drains.states().collect::<DrainLedger>() == drains,
+                "restored drains differ from the saved ones"
+            );
+        }
+    }
+    service_key(&String::from_utf8_lossy(data));
+}
+
+/// Checks that a rule accepts the public half of any private key, and never the private one.
+fn service_key(text: &str) {
+    let accepts =
+        |key: String| Protection::new(Vec::new()).add_rule(&["db".to_owned()], &[key], true, None).is_ok();
+    let is_public = accepts(text.to_owned());
+    if let Some(key) = ServiceKey::parse(text) {
+        assert!(!is_public && accepts(key.public().to_string()));
     }
 }
 

@@ -494,3 +494,8 @@ pub(crate) fn keyring_bytes(ring: &Keyring) -> Option<Vec<u8>> {
 pub(crate) fn keyring_value(file: &[u8]) -> Option<Keyring> {
     format::decode(file).ok().and_then(|shared| Keyring::from_shared(&shared))
 }
+
+/// Decodes a file of remote drains. Returns `None` if it is damaged.
+pub(crate) fn drains_value(file: &[u8]) -> Option<DrainLedger> {
+    format::decode::<Vec<_>>(file).ok().map(DrainLedger::from_iter)
+}

@@ -2,8 +2,9 @@
 
 use super::datagram::{ClusterHash, DatagramBuilder, open};
 use super::frame::{Answer, Body, FRAME_OVERHEAD_BYTES, Frame, Item};
+use super::port_report::{PortReport, ServerReport};
 use super::signature::InstanceSignature;
-use super::{codec, record, remote_drain};
+use super::{codec, crash_list, record, remote_drain};
 use crate::model::NodeKey;
 use crate::model::protection::ServicePublicKey;
 use bytes::Bytes;
@@ -24,11 +25,19 @@ pub fn datagram(data: &[u8], cluster: &str) {
     }
 }
 
-/// Decodes one frame, and also tries its body as a remote drain.
+/// Decodes one frame, and also tries its body as a remote drain, a port report and a list of crashes.
 #[doc(hidden)]
 pub fn frame(kind: u8, body: &[u8]) {
     if let Some(state) = remote_drain::decode(body) {
         assert_eq!(remote_drain::decode(&codec::encode(&state)), Some(state));
+    }
+    if let Some(servers) = ServerReport::find_in(body) {
+        let report = PortReport::decode(body).expect("released agents can read the first part");
+        let table = PortReport::table_in(body).expect("the second part precedes the third");
+        assert_eq!(ServerReport::find_in(&report.encode_with(table, &servers)), Some(servers));
+    }
+    for has_crashed in [false, true] {
+        assert_eq!(crash_list::contains(&crash_list::updated(body, "web", has_crashed), "web"), has_crashed);
     }
     if body.len() <= BODY_BYTES_MAX
         && let Ok(Some(frame)) = Frame::decode(kind, body)
