@@ -6,6 +6,7 @@
 #[cfg(feature = "agent")]
 pub(crate) mod batch;
 pub(crate) mod connect;
+pub(crate) mod listeners;
 mod shell;
 pub(crate) mod shortage;
 

@@ -13,7 +13,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
-use std::net::UdpSocket;
+use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt as _;
@@ -140,6 +140,38 @@ fn check_that_cannot_run_withdraws_only_the_instances_that_ask_for_it() {
 
     assert_eq!(await_count("usual", "Status", "passing", 4), before, "not even an index has changed");
     host.await_log("cannot run a check");
+}
+
+#[test]
+fn server_that_exits_while_its_check_cannot_run_is_withdrawn() {
+    for seed in shoal_testkit::seeds(0..4) {
+        let (host, mut rng) = (SickHost::start(), SmallRng::seed_from_u64(seed));
+        let mut servers = Vec::from_iter((0..4).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()));
+        let port_of = |server: &TcpListener| server.local_addr().unwrap().port();
+        for port in servers.iter().map(port_of) {
+            let check = json!({ "Args": ["/bin/true"], "Interval": "1s" });
+            let address = ["", "127.0.0.1", "localhost"][rng.random_range(0..3)];
+            host.register(&json!({ "Name": "web", "ID": port.to_string(), "Address": address, "Port": port, "Check": check }));
+        }
+        let await_only = |servers: &[TcpListener]| {
+            host.peer.get_until("/v1/health/service/web?passing", |found| {
+                let found = found.as_array().unwrap();
+                found.len() == servers.len()
+                    && servers
+                        .iter()
+                        .all(|it| found.iter().any(|entry| entry["Service"]["Port"] == port_of(it)))
+            });
+        };
+        await_only(&servers);
+
+        host.with_limit(["nofile", "nproc"][seed as usize % 2], 0, || {
+            host.await_log("cannot run a check");
+            while servers.len() > 1 {
+                servers.remove(rng.random_range(0..servers.len()));
+                await_only(&servers);
+            }
+        });
+    }
 }
 
 #[test]

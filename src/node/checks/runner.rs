@@ -8,11 +8,12 @@
 
 use super::{Context, Finding, run_and_leave};
 use crate::edge::task;
-use crate::model::{ActiveCheck, CheckId, CheckStatus};
+use crate::model::{ActiveCheck, CheckId, CheckStatus, Port};
+use crate::os::listeners::TcpListeners;
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::AbortHandle;
@@ -24,8 +25,8 @@ pub type Outcome = (CheckId, u64, Finding);
 #[derive(Debug)]
 pub(in crate::node) struct RunReport {
     pub(in crate::node) outcome: Outcome,
-    /// False if the agent itself lacked a descriptor, port or process.
-    pub(in crate::node) has_run: bool,
+    /// False if the agent itself lacked a descriptor, port or process, unless the server is gone too.
+    pub(in crate::node) is_conclusive: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -42,6 +43,8 @@ pub struct Runner {
     context: Context,
     permits: Arc<Semaphore>,
     outcomes: OutcomeSink,
+    /// Opened before they are needed, because no descriptor may be left by then.
+    listeners: Option<Arc<Mutex<TcpListeners>>>,
     /// The latest run of each check, whether it has ended or not.
     runs: BTreeMap<CheckId, AbortHandle>,
 }
@@ -71,6 +74,7 @@ impl Runner {
             context,
             permits: Arc::new(Semaphore::new(runs_max)),
             outcomes,
+            listeners: None,
             runs: BTreeMap::new(),
         }
     }
@@ -78,7 +82,22 @@ impl Runner {
     /// Starts or queues a run. `number` is returned with the outcome. If the same check already has an active
     /// run, that run is ended without an outcome.
     pub fn start(&mut self, id: CheckId, number: u64, spec: Arc<ActiveCheck>) {
+        self.start_for_server(id, number, spec, None);
+    }
+
+    /// Like [`Self::start`], for a check whose server listens on this host's TCP port `port`.
+    pub(in crate::node) fn start_for_server(
+        &mut self,
+        id: CheckId,
+        number: u64,
+        spec: Arc<ActiveCheck>,
+        port: Option<Port>,
+    ) {
         self.forget(&id);
+        if port.is_some() && self.listeners.is_none() {
+            self.listeners = TcpListeners::open().map(|listeners| Arc::new(Mutex::new(listeners)));
+        }
+        let server = port.zip(self.listeners.clone());
         let mut permit = Box::pin(Arc::clone(&self.permits).acquire_owned());
         // Poll the semaphore here and not in the task. This queues the runs in the order of the calls, not in
         // the order in which the tasks are first polled.
@@ -93,14 +112,25 @@ impl Runner {
             let Ok(permit) = permit else { return };
             // Report a panic as a finding, because the protocol waits for an outcome.
             let finding = AssertUnwindSafe(run_and_leave(&spec, &context)).catch_unwind().await;
-            let (finding, rest) =
+            let (mut finding, rest) =
                 finding.unwrap_or_else(|_| (Finding::critical("the agent failed to run this check"), None));
-            let has_run = finding.status != CheckStatus::Critical || !context.has_shortage.into_inner();
+            let mut is_conclusive =
+                finding.status != CheckStatus::Critical || !context.has_shortage.into_inner();
+            if !is_conclusive
+                && let Some((port, listeners)) = server
+                && listeners.lock().is_ok_and(|mut listeners| listeners.is_closed(port))
+            {
+                is_conclusive = true;
+                finding.output = format!(
+                    "The agent could not run this check, and nothing listens on TCP port {port}: {}",
+                    finding.output
+                );
+            }
             let outcome = (check, number, finding);
             // Sending fails only when the agent is ending.
             match outcomes {
                 OutcomeSink::Outcomes(sender) => drop(sender.send(outcome).await),
-                OutcomeSink::Reports(sender) => drop(sender.send(RunReport { outcome, has_run }).await),
+                OutcomeSink::Reports(sender) => drop(sender.send(RunReport { outcome, is_conclusive }).await),
             }
             drop(permit);
             // The next run of this check aborts this task if leftover processes are still running.

@@ -4,7 +4,7 @@ use super::eof_survey::EofSurvey;
 use super::jobs::BackgroundJobs;
 use super::registrars::RegistrarWatch;
 use crate::core::{Agent, AgentTrouble};
-use crate::model::{ActiveCheck, CheckId, CheckStatus, CheckTarget, EntryKey, Instant};
+use crate::model::{ActiveCheck, CheckId, CheckStatus, CheckTarget, EntryKey, Instant, Port, is_loopback};
 use crate::node::checks::{Context, Finding, RunReport, Runner};
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +63,8 @@ impl HealthChecks {
                 "Scripts are disabled on this agent: expected enable_script_checks = true, or deregister this check",
             ));
         }
-        self.runner.start(id.clone(), number, check);
+        let port = local_port(id, agent).filter(|_| !matches!(check.target, CheckTarget::Udp { .. }));
+        self.runner.start_for_server(id.clone(), number, check, port);
         Ok(())
     }
 
@@ -80,7 +81,7 @@ impl HealthChecks {
         now: Instant,
     ) {
         let (id, number, Finding { status, output }) = report.outcome;
-        if !report.has_run {
+        if !report.is_conclusive {
             if self.next_warning <= now {
                 self.next_warning = now + WARNING_GAP;
                 tracing::warn!(
@@ -111,6 +112,16 @@ impl HealthChecks {
     pub(super) fn poll_outcome(&mut self) -> Option<RunReport> {
         self.outcomes.try_recv().ok()
     }
+}
+
+/// The port of the check's instance, if that has one on this host.
+fn local_port(id: &CheckId, agent: &Agent) -> Option<Port> {
+    let local = agent.local();
+    let service = local.services.get(local.checks.get(id)?.definition.service_id.as_ref()?)?;
+    let address = &service.address;
+    let is_local =
+        address.is_empty() || is_loopback(address) || address.parse() == Ok(agent.identity().addr.ip());
+    (is_local && service.port != 0).then_some(service.port)
 }
 
 #[cfg(test)]

@@ -1,0 +1,57 @@
+//! Tells which TCP ports have a listener, without a new descriptor, port or process.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Seek as _};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The kernel walks its whole table of sockets for a reading, so the checks of a host share one for this long.
+const READING_LASTS: Duration = Duration::from_millis(250);
+/// `TCP_LISTEN`, as the column `st` shows it.
+const LISTEN: &str = "0A";
+
+/// Keeps the kernel's tables of sockets open.
+#[derive(Debug)]
+pub(crate) struct TcpListeners {
+    tables: Vec<File>,
+    reading: Option<(Instant, BTreeSet<u16>)>,
+}
+
+impl TcpListeners {
+    /// `None` on systems other than Linux, and without a free descriptor.
+    pub(crate) fn open() -> Option<Self> {
+        let mut tables = vec![File::open("/proc/self/net/tcp").ok()?];
+        match File::open("/proc/self/net/tcp6") {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            table => tables.push(table.ok()?),
+        }
+        Some(Self { tables, reading: None })
+    }
+
+    /// Whether nothing listens on the port, at any address. False if that is unknown.
+    pub(crate) fn is_closed(&mut self, port: u16) -> bool {
+        if self.reading.as_ref().is_none_or(|(at, _)| at.elapsed() >= READING_LASTS) {
+            self.reading = self.read().map(|ports| (Instant::now(), ports));
+        }
+        self.reading.as_ref().is_some_and(|(_, ports)| !ports.contains(&port))
+    }
+
+    fn read(&self) -> Option<BTreeSet<u16>> {
+        let mut ports = BTreeSet::new();
+        for mut table in &self.tables {
+            table.rewind().ok()?;
+            for line in BufReader::new(table).lines().skip(1) {
+                let line = line.ok()?;
+                let mut columns = line.split_whitespace();
+                let (address, state) = (columns.nth(1)?, columns.nth(1)?);
+                // Listeners come first, and a host without free ports has many thousands of other rows.
+                if state != LISTEN {
+                    break;
+                }
+                ports.insert(u16::from_str_radix(address.split_once(':')?.1, 16).ok()?);
+            }
+        }
+        Some(ports)
+    }
+}
