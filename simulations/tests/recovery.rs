@@ -208,6 +208,22 @@ fn agents_that_are_always_late_find_a_dead_host() {
 }
 
 #[test]
+fn busy_hosts_do_not_delay_a_failover_after_a_power_cut() {
+    each_seed(20, |seed| {
+        let (mut world, hosts) = calm("busy_hosts_do_not_delay", seed, 5);
+        hosts.iter().for_each(|host| world.starve(*host, 0.3, ms(10)));
+        world.run_for(secs(15));
+
+        let took = time_to_fail(&mut world, hosts[seed as usize % hosts.len()]);
+
+        println!("failed in {took:?}");
+        // A probe and a doubled suspicion would take longer.
+        assert!(took < secs(5), "{took:?}\nreplay: {}", world.replay());
+        assert_eq!(world.metrics().verdicts, []);
+    });
+}
+
+#[test]
 fn heavy_loss_costs_at_most_ten_times_the_idle_traffic() {
     each_seed(5, |seed| {
         let (mut world, hosts) = calm("heavy_loss_costs", seed, 100);

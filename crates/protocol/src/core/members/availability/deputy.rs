@@ -148,7 +148,7 @@ impl Deputy {
         self.run.take_if(|run| !is_still_needed(run, self.published.is_some(), member, reports, cx));
         self.watch.take_if(|watch| !member.is_still(&watch.member));
         if member.state != OwnerVouch::Answers || requested.is_some() {
-            self.read_targets(member, now);
+            self.read_targets(member, cx);
         }
         if member.state == OwnerVouch::Restarting {
             return self.watch_restart(vacant_since, member, limits, cx);
@@ -171,11 +171,11 @@ impl Deputy {
         false
     }
 
-    fn read_targets(&mut self, member: &CheckedMember<'_>, now: Instant) {
-        self.has_stale_targets = now < self.reread_at;
+    fn read_targets(&mut self, member: &CheckedMember<'_>, cx: &Cx) {
+        self.has_stale_targets = cx.now < self.reread_at;
         if !self.has_stale_targets {
-            self.targets = CheckTargets::read(&member.known, member.catalog);
-            self.reread_at = now + self.targets.reusable_for();
+            self.targets = CheckTargets::read(&member.known, member.catalog, &cx.config);
+            self.reread_at = cx.now + self.targets.reusable_for();
         }
     }
 

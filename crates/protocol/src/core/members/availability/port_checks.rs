@@ -205,6 +205,11 @@ impl PortChecks {
         self.members.get(&key).is_some_and(|ports| !ports.accepting.is_empty())
     }
 
+    /// Whether the member's ports have been checked, and none accepts connections.
+    pub(crate) fn are_all_closed(&self, key: NodeKey) -> bool {
+        self.troubles(key).is_some() && !self.accepts_any(key)
+    }
+
     pub(crate) fn to_save(&self, key: NodeKey) -> SavedPorts {
         let Some(ports) = self.members.get(&key) else { return SavedPorts::default() };
         let mut troubles = PortTroubles::clone(&ports.troubles);
@@ -257,7 +262,7 @@ impl PortChecks {
         self.limits.yields_until = now + CHECK_EVERY;
     }
 
-    pub(crate) fn restore(&mut self, saved: &SavedMember, catalog: &Catalog) {
+    pub(crate) fn restore(&mut self, saved: &SavedMember, catalog: &Catalog, cx: &Cx) {
         if saved.is_proven {
             self.proven.insert(saved.key, saved.addr);
         }
@@ -267,7 +272,7 @@ impl PortChecks {
         }
         let mut broken = BTreeSet::new();
         if saved.status == SavedStatus::Failed {
-            broken = CheckTargets::read(&saved.as_update(), catalog).ports;
+            broken = CheckTargets::read(&saved.as_update(), catalog, &cx.config).ports;
             broken.retain(|port| !accepting.contains_key(port));
         }
         let ports = self.members.entry(saved.key).or_default();

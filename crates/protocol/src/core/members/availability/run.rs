@@ -354,7 +354,8 @@ impl PortRun {
             {
                 self.ports.insert(port, PortState::Open(check.round));
                 self.round = self.round.max(check.round);
-                self.servers.entry(port).or_insert_with(|| (number, ServerWait::default())).1.begin(now);
+                let wait = ServerWait::new(targets.may_ignore_eof);
+                self.servers.entry(port).or_insert((number, wait)).1.begin(now);
                 has_opened = true;
             }
             if let (Some(state), Some((opened_by, wait))) = (found, self.servers.get_mut(&port))

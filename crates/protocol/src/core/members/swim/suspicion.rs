@@ -67,6 +67,8 @@ pub(super) struct Suspicion {
     up_since: Option<Instant>,
     /// The suspect has published a longer `suspicion_min` than this agent's.
     asks_for_time: bool,
+    /// None of its service ports accepts connections, which a shortage of CPU time would not cause.
+    has_only_closed_ports: bool,
     /// The age in seconds of a verdict that this agent has missed.
     pub(super) missed_verdict_s: Option<u32>,
 }
@@ -170,6 +172,7 @@ impl Suspicions {
             refused: 0,
             cost: 0,
             up_since: None,
+            has_only_closed_ports: false,
             asks_for_time: false,
             missed_verdict_s: None,
         };
@@ -357,6 +360,13 @@ impl Swim {
         }
     }
 
+    /// Takes the current result of the member's port checks.
+    pub(crate) fn follow_ports(&mut self, key: NodeKey, are_all_closed: bool) {
+        if let Some(suspicion) = self.suspicions.get_mut(key) {
+            suspicion.has_only_closed_ports = are_all_closed;
+        }
+    }
+
     /// Marks suspects as failed that did not refute in time.
     pub(crate) fn run_suspicions(&mut self, now: Instant) {
         let mut told = false;
@@ -452,7 +462,7 @@ impl Swim {
     }
 
     /// Extends the timeout by this agent's health score, up to one basic suspicion timeout. A starved agent waits for at least
-    /// twice the shortest timeout, even if others have reached their verdict.
+    /// twice the shortest timeout, even if others have reached their verdict, unless port checks confirm the suspicion.
     fn doubts_itself(&mut self, key: NodeKey, now: Instant) -> bool {
         let Some(s) = self.suspicions.get(key) else { return false };
         let unit = self.config.suspicion_timeout(self.peers.live().len() + 1);
@@ -461,7 +471,7 @@ impl Swim {
         if s.up_since.is_none() {
             due += self.runtime.health.stretch(wait).min(unit.max(wait));
         }
-        if self.is_starved {
+        if self.is_starved && !s.has_only_closed_ports {
             due = due.max(s.since + wait.min(s.patience.min) * 2);
         }
         let doubts = due > now;
