@@ -17,7 +17,7 @@ pub(crate) const SWARM: KnownFailures = KnownFailures(&[
     (&[6_493], "because of an outdated port check"),
 ]);
 
-/// An agent crashes while a second one hangs and a third restarts. Some agents avoid its host for less than 1 s.
+/// An agent crashes while a second one hangs and a third restarts. Some agents avoid its host for up to 1.5 s.
 pub(crate) const CRASHED_AGENT: KnownFailures = KnownFailures(&[
     (&[5], "left: [0, 37, 0]"),
     (&[16, 17], "left: [0, 20, 0]"),
