@@ -94,6 +94,10 @@ impl ServerUrl {
     }
 
     async fn connect(&self, tls: &TlsSettings) -> io::Result<Box<dyn ByteStream>> {
+        if matches!(self, Self::Tcp { is_tls: true, .. }) {
+            // A slow disk must not use up the server's time.
+            tls.config().await?;
+        }
         let stream = tokio::time::timeout(CONNECT_TIMEOUT, self.open(tls)).await;
         stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }

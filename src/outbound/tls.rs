@@ -20,6 +20,8 @@ use tokio_rustls::client::TlsStream;
 const FILE_BYTES_MAX: u64 = 4 << 20;
 /// A new connection reads the files again after this time, because certificates and authorities are renewed.
 const REREAD_AFTER: Duration = Duration::from_secs(10);
+/// A host's trust store has hundreds of files, and no earlier copy can stand in at first.
+const FIRST_READ_MAX: Duration = Duration::from_secs(20);
 
 /// What the user has set. All files are in PEM.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -99,12 +101,16 @@ impl TlsSettings {
         let name = ServerName::try_from(name.to_owned()).map_err(|_| {
             io::Error::other(format!("server name {name:?}: expected a host name or an address"))
         })?;
-        let config = self
-            .config
-            .get(REREAD_AFTER)
-            .await
-            .ok_or_else(|| io::Error::other(TrustedCertificates::UNREAD))?;
-        TlsConnector::from(config).connect(name, stream).await.map_err(plain_error)
+        TlsConnector::from(self.config().await?).connect(name, stream).await.map_err(plain_error)
+    }
+
+    /// Reads the files unless they are cached.
+    pub(super) async fn config(&self) -> io::Result<Arc<ClientConfig>> {
+        let config = tokio::time::timeout(FIRST_READ_MAX, self.config.get(REREAD_AFTER)).await;
+        let late = |_| {
+            io::Error::other(format!("cannot read the host's trusted certificates within {FIRST_READ_MAX:?}"))
+        };
+        config.map_err(late)?.ok_or_else(|| io::Error::other(TrustedCertificates::UNREAD))
     }
 }
 
