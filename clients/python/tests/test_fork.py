@@ -115,6 +115,9 @@ def test_gunicorn_recipes(
             os.kill(worker, signal.SIGTERM)
             until(lambda: not Path(f"/proc/{worker}").exists())
             until(lambda: shoal.resolve("web") == [(host.ip, port)] and ask(port)[1] == 2)
+            # A worker that is still starting misses gunicorn's SIGTERM, and is killed instead.
+            with socket.create_connection(("127.0.0.1", port)):  # Occupies one worker, so that the other must respond.
+                assert ask(port)[1] == 2
         finally:
             server.terminate()
     assert shoal.instances("web") == []
