@@ -1,6 +1,6 @@
-//! Tells which TCP ports have a listener, without a new descriptor, port or process.
+//! Tells whether a TCP port's server is gone or hangs, without a new descriptor, port or process.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Seek as _};
 use std::time::Duration;
@@ -15,7 +15,8 @@ const LISTEN: &str = "0A";
 #[derive(Debug)]
 pub(crate) struct TcpListeners {
     tables: Vec<File>,
-    reading: Option<(Instant, BTreeSet<u16>)>,
+    /// The connections that wait to be accepted, for each port with a listener.
+    reading: Option<(Instant, BTreeMap<u16, u64>)>,
 }
 
 impl TcpListeners {
@@ -31,14 +32,23 @@ impl TcpListeners {
 
     /// Whether nothing listens on the port, at any address. False if that is unknown.
     pub(crate) fn is_closed(&mut self, port: u16) -> bool {
+        self.queues().is_some_and(|queues| !queues.contains_key(&port))
+    }
+
+    /// How many connections the port's listeners have not accepted yet. 0 if that is unknown.
+    pub(crate) fn waiting(&mut self, port: u16) -> u64 {
+        self.queues().and_then(|queues| queues.get(&port).copied()).unwrap_or(0)
+    }
+
+    fn queues(&mut self) -> Option<&BTreeMap<u16, u64>> {
         if self.reading.as_ref().is_none_or(|(at, _)| at.elapsed() >= READING_LASTS) {
             self.reading = self.read().map(|ports| (Instant::now(), ports));
         }
-        self.reading.as_ref().is_some_and(|(_, ports)| !ports.contains(&port))
+        self.reading.as_ref().map(|(_, queues)| queues)
     }
 
-    fn read(&self) -> Option<BTreeSet<u16>> {
-        let mut ports = BTreeSet::new();
+    fn read(&self) -> Option<BTreeMap<u16, u64>> {
+        let mut ports = BTreeMap::new();
         for mut table in &self.tables {
             table.rewind().ok()?;
             for line in BufReader::new(table).lines().skip(1) {
@@ -49,7 +59,9 @@ impl TcpListeners {
                 if state != LISTEN {
                     break;
                 }
-                ports.insert(u16::from_str_radix(address.split_once(':')?.1, 16).ok()?);
+                let port = u16::from_str_radix(address.split_once(':')?.1, 16).ok()?;
+                *ports.entry(port).or_default() +=
+                    u64::from_str_radix(columns.next()?.split_once(':')?.1, 16).ok()?;
             }
         }
         Some(ports)

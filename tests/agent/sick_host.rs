@@ -143,7 +143,7 @@ fn check_that_cannot_run_withdraws_only_the_instances_that_ask_for_it() {
 }
 
 #[test]
-fn server_that_exits_while_its_check_cannot_run_is_withdrawn() {
+fn server_that_exits_or_hangs_while_its_check_cannot_run_is_withdrawn() {
     for seed in shoal_testkit::seeds(0..4) {
         let (host, mut rng) = (SickHost::start(), SmallRng::seed_from_u64(seed));
         let mut servers = Vec::from_iter((0..4).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()));
@@ -155,6 +155,10 @@ fn server_that_exits_while_its_check_cannot_run_is_withdrawn() {
         }
         let await_only = |servers: &[TcpListener]| {
             host.peer.get_until("/v1/health/service/web?passing", |found| {
+                for server in servers {
+                    server.set_nonblocking(true).unwrap();
+                    while server.accept().is_ok() {}
+                }
                 let found = found.as_array().unwrap();
                 found.len() == servers.len()
                     && servers
@@ -166,8 +170,14 @@ fn server_that_exits_while_its_check_cannot_run_is_withdrawn() {
 
         host.with_limit(["nofile", "nproc"][seed as usize % 2], 0, || {
             host.await_log("cannot run a check");
+            let mut hung = Vec::new();
             while servers.len() > 1 {
-                servers.remove(rng.random_range(0..servers.len()));
+                let server = servers.remove(rng.random_range(0..servers.len()));
+                if servers.len() % 2 == 0 {
+                    hung.push((std::net::TcpStream::connect(server.local_addr().unwrap()).unwrap(), server));
+                } else {
+                    drop(server);
+                }
                 await_only(&servers);
             }
         });

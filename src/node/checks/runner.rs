@@ -14,9 +14,13 @@ use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::AbortHandle;
+
+/// A server hangs if its queue of new connections has not shrunk after this time.
+const ACCEPTS_WITHIN: Duration = Duration::from_secs(1);
 
 /// The result of a run: the check, the number that was passed to [`Runner::start`], and the finding.
 pub type Outcome = (CheckId, u64, Finding);
@@ -25,7 +29,7 @@ pub type Outcome = (CheckId, u64, Finding);
 #[derive(Debug)]
 pub(in crate::node) struct RunReport {
     pub(in crate::node) outcome: Outcome,
-    /// False if the agent itself lacked a descriptor, port or process, unless the server is gone too.
+    /// False if the agent itself lacked a descriptor, port or process, unless the server is gone or hangs.
     pub(in crate::node) is_conclusive: bool,
 }
 
@@ -118,11 +122,11 @@ impl Runner {
                 finding.status != CheckStatus::Critical || !context.has_shortage.into_inner();
             if !is_conclusive
                 && let Some((port, listeners)) = server
-                && listeners.lock().is_ok_and(|mut listeners| listeners.is_closed(port))
+                && let Some(fault) = find_server_fault(port, &listeners).await
             {
                 is_conclusive = true;
                 finding.output = format!(
-                    "The agent could not run this check, and nothing listens on TCP port {port}: {}",
+                    "The agent could not run this check, and {fault} on TCP port {port}: {}",
                     finding.output
                 );
             }
@@ -152,6 +156,17 @@ impl Runner {
             run.abort();
         }
     }
+}
+
+/// What the kernel shows to be wrong with a server that the agent cannot connect to.
+async fn find_server_fault(port: Port, listeners: &Mutex<TcpListeners>) -> Option<&'static str> {
+    if listeners.lock().ok()?.is_closed(port) {
+        return Some("nothing listens");
+    }
+    let waiting = || Some(listeners.lock().ok()?.waiting(port)).filter(|count| *count > 0);
+    let before = waiting()?;
+    tokio::time::sleep(ACCEPTS_WITHIN).await;
+    (waiting()? >= before).then_some("connections are not being accepted")
 }
 
 impl Drop for Runner {

@@ -33,7 +33,7 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
 const RETRY_PAUSE_PART: u32 = 32;
 /// Time per waiting check, so that a thousand of them are not run all the time.
 const PER_WAITING_CHECK: Duration = Duration::from_millis(10);
-/// How long a result stands while the agent cannot run the check. A server that hangs meanwhile stays in use.
+/// How long a result stands while the agent cannot run the check. A server that returns errors meanwhile stays in use.
 const SKIPPED_MAX: Duration = Duration::from_secs(60);
 /// The longest pause after such a run.
 const SKIPPED_PAUSE_MAX: Duration = Duration::from_secs(5);
