@@ -14,6 +14,9 @@ use crate::view::{Check, MemberCounts, MemberView, Node, View};
 use serde_json::{Value, json as object};
 use std::sync::Arc;
 
+/// An agent that has heard from nobody for this long may have missed a switchover, so it presumes no writer.
+const SWITCHOVER_MIN_MS: u64 = 2_000;
+
 /// The status of this agent and its view. Times are in seconds; `null` means that the event has never
 /// happened.
 pub(crate) fn status(call: &Call) -> HandlerResult {
@@ -27,6 +30,7 @@ pub(crate) fn status(call: &Call) -> HandlerResult {
     let buckets: Vec<Value> = buckets.collect();
     let counters = status.counters();
     let MemberCounts { alive, suspect, failed, left } = view.member_counts();
+    let may_presume = status.since_heard_ms.is_some() || view.saved_age_ms() < Some(SWITCHOVER_MIN_MS);
     let answer = StatusReport {
         node: info.node.to_string(),
         node_id: info.node_id.to_string(),
@@ -43,7 +47,7 @@ pub(crate) fn status(call: &Call) -> HandlerResult {
         cut_off: view.catalog_state() == CatalogState::CutOff,
         unconfirmed_writers: view.unconfirmed_writers().into_iter().map(str::to_owned).collect(),
         presumed_writers: (view.unconfirmed_writers().into_iter())
-            .filter_map(|service| view.presumed_writer(service))
+            .filter_map(|service| view.presumed_writer(service).filter(|_| may_presume))
             .map(|(node, id)| format!("{node}/{id}"))
             .collect(),
         missing_members: view.missing_members().iter().map(ToString::to_string).collect(),

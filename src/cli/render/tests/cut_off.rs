@@ -30,6 +30,15 @@ impl World {
         self.agent.world().edit(|builder| builder.set_catalog_state(state, Vec::new()));
     }
 
+    async fn keep_until_it_lists(&self, name: &str) {
+        let listed = async {
+            while !self.read("out").contains(name) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        self.keep_during(listed).await;
+    }
+
     fn add(&self, node: &str, id: &str, name: &str, is_writer: bool) {
         let mut record = service_record(id, name, &[], 80);
         record.meta.insert(SINGLE_WRITER_KEY.to_owned(), is_writer.to_string());
@@ -167,14 +176,24 @@ async fn restarted_agent_keeps_only_the_writers_that_nothing_contradicts() {
     moved.meta.insert(SINGLE_WRITER_KEY.to_owned(), "true".to_owned());
     world.agent.world().service("n1", moved);
     world.add("n1", "new", "new", false);
-    let first_change = async {
-        while !world.read("out").contains("new") {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
 
-    world.keep_during(first_change).await;
+    world.keep_until_it_lists("new").await;
 
     let (text, is_late) = (world.read("out"), restarted.elapsed().as_secs() >= 3);
     assert!(text == "new same ;" || (is_late && text == "new ;"), "{text}");
+}
+
+#[tokio::test]
+async fn agent_that_may_have_missed_a_switchover_presumes_no_writer() {
+    let mut world = World::new(ALL);
+    world.add("n1", "db", "db", true);
+    world.keep_until("db w0 ;").await;
+    world.reboot(CatalogState::Restored);
+    world.agent.world().edit(|builder| builder.set_saved_age(Some(2_500)));
+    world.add("n1", "db", "db", true);
+    world.add("n1", "new", "new", false);
+
+    world.keep_until_it_lists("new").await;
+
+    assert_eq!(world.read("out"), "new ;");
 }
