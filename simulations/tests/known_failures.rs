@@ -18,12 +18,7 @@ pub(crate) const SWARM: KnownFailures = KnownFailures(&[
 ]);
 
 /// An agent crashes while a second one hangs and a third restarts. Some agents avoid its host for up to 1.5 s.
-pub(crate) const CRASHED_AGENT: KnownFailures = KnownFailures(&[
-    (&[5], "left: [0, 37, 0]"),
-    (&[16, 17], "left: [0, 20, 0]"),
-    (&[28], "left: [0, 17, 0]"),
-    (&[40], "left: [0, 24, 0]"),
-]);
+pub(crate) const CRASHED_AGENT: KnownFailures = KnownFailures(&[(&[5, 16], "left: [0, 20, 0]")]);
 
 /// The network suddenly loses half of all packets. A change reaches the last agent only by repair.
 pub(crate) const SUDDEN_LOSS: KnownFailures = KnownFailures(&[

@@ -24,6 +24,8 @@ struct Rumour<V> {
     sends: u32,
     round: usize,
     due: Instant,
+    /// When its round would be due without a delay.
+    ready: Instant,
     rank: u64,
     from: Option<NodeKey>,
 }
@@ -79,7 +81,8 @@ impl<K: Ord + Clone, V: Clone> RumourQueue<K, V> {
         self.by_sends.insert((0, rank, key.clone()));
         self.by_due.insert((now, key.clone()));
         self.bytes += bytes;
-        self.rumours.insert(key, Rumour { value, bytes, sends: 0, round: 0, due: now, rank, from });
+        self.rumours
+            .insert(key, Rumour { value, bytes, sends: 0, round: 0, due: now, ready: now, rank, from });
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
@@ -112,6 +115,14 @@ impl<K: Ord + Clone, V: Clone> RumourQueue<K, V> {
     pub(crate) fn due_least_sent(&self, now: Instant, max: usize) -> Vec<K> {
         let first = self.by_sends.iter().take(max).map(|(_, _, key)| key);
         first.filter(|key| self.rumours.get(*key).is_some_and(|r| r.due <= now)).cloned().collect()
+    }
+
+    /// The rumours among the `max` least sent that only [`Self::delay_until`] keeps from being due.
+    pub(crate) fn delayed(&self, now: Instant, max: usize) -> impl Iterator<Item = K> {
+        let first = self.by_sends.iter().take(max).map(|(_, _, key)| key);
+        first
+            .filter(move |key| self.rumours.get(*key).is_some_and(|r| (r.ready..r.due).contains(&now)))
+            .cloned()
     }
 
     /// Whether a rumour that no other member is known to have is waiting for its first eager round.
@@ -182,7 +193,7 @@ impl<K: Ord + Clone, V: Clone> RumourQueue<K, V> {
         let Some(r) = self.rumours.get_mut(key) else { return };
         self.by_due.remove(&(r.due, key.clone()));
         r.round += 1;
-        r.due = due;
+        (r.due, r.ready) = (due, due);
         self.by_due.insert((due, key.clone()));
     }
 }

@@ -505,10 +505,14 @@ impl Rumours {
     ) -> Vec<Outgoing> {
         let mut out = Vec::new();
         let (storm, budgets) = (self.is_storm(), self.budgets(need));
-        let due: [Vec<RumourTopic>; QUEUES] = std::array::from_fn(|at| {
+        let mut due: [Vec<RumourTopic>; QUEUES] = std::array::from_fn(|at| {
             let queue = &self.queues[at];
             if storm && at == CATALOG { queue.due_least_sent(now, DUE_MAX) } else { queue.due(now, DUE_MAX) }
         });
+        // Otherwise a suspicion would overtake the port report that keeps its host in use.
+        if !(due[ACCUSATIONS].is_empty() && due[MEMBERS].is_empty()) {
+            due[CATALOG].extend(self.queues[CATALOG].delayed(now, DUE_MAX));
+        }
         if due[CATALOG].iter().all(RumourTopic::is_member_record) && due[USER_EVENTS].is_empty() {
             self.member_rounds.refill(MEMBER_ROUNDS, now);
             self.member_rounds.spend(1.0);

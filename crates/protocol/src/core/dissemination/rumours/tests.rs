@@ -1,8 +1,9 @@
 use super::*;
 use crate::core::config::Settings;
-use crate::model::Generation;
+use crate::model::{Generation, Version};
 use crate::wire::datagram::open;
-use crate::wire::frame::{Epoch, Liveness};
+use crate::wire::frame::{Epoch, Item, Liveness};
+use crate::wire::port_report::{PORT_REPORT_KIND, report_key};
 
 const TO: NodeKey = NodeKey(7);
 const OWN: NodeKey = NodeKey(100);
@@ -97,4 +98,45 @@ fn a_storm_of_accusations_leaves_room_for_members_and_is_bounded() {
         matches!(&frames[..], [Frame::Accusations(_), Frame::Members(m)] if *m == [update]),
         "{frames:?}"
     );
+}
+
+#[test]
+fn accusation_never_overtakes_its_port_report() {
+    let peers = members(1..=50, |_| Liveness::Alive);
+    for seed in shoal_testkit::seeds(0..20) {
+        let (mut rumours, mut rng) = (spread(Settings::lan()), SmallRng::seed_from_u64(seed));
+        let (mut now, mut reported) = (Instant::START, std::collections::BTreeSet::new());
+        for subject in 1..400 {
+            now += Duration::from_millis(rng.random_range(0..20));
+            if rng.random_bool(0.1) {
+                let (version, key) = (Version(subject), report_key(NodeKey(subject)));
+                let head = Head { owner: OWN, generation: Generation(1), version, digest: 0 };
+                let item = Item {
+                    version,
+                    kind: PORT_REPORT_KIND,
+                    id: format!("{subject:016x}"),
+                    body: Body::Deleted,
+                };
+                rumours.accusation(accusation(subject, OWN.0), None, now);
+                rumours.record(Record { head, item }, key, Age::none(now), None, now);
+            }
+
+            let mut accused = Vec::new();
+            for datagram in rumours.flush(&peers, Need { live: 50, factor: 1.0 }, now, &|_| 1_400, &|_| false)
+            {
+                for frame in open(&datagram.bytes, ClusterHash::of("test"), 1_400).unwrap() {
+                    match frame.unwrap() {
+                        Frame::Accusations(charges) => accused.extend(charges.iter().map(|it| it.subject.0)),
+                        Frame::Records(records) => {
+                            reported.extend(records.iter().map(|it| it.item.version.0))
+                        }
+                        _ => {}
+                    }
+                }
+            }
+
+            assert!(accused.iter().all(|subject| reported.contains(subject)), "seed {seed}: {accused:?}");
+        }
+        assert!(!reported.is_empty());
+    }
 }
