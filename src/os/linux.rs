@@ -36,6 +36,11 @@ pub(crate) fn enable_port_reports(socket: &impl AsFd, is_ipv6: bool, dual: bool)
     Ok(())
 }
 
+/// Resets a TCP connection, so that its socket can connect again (`AF_UNSPEC`, connect(2)).
+pub(crate) fn disconnect(socket: &impl AsFd) -> io::Result<()> {
+    Ok(rustix::net::connect_unspec(socket)?)
+}
+
 /// Reads one entry of the error queue. Returns its address if the port is closed or the host does not
 /// respond. The error is `WouldBlock` if the queue is empty.
 pub(crate) fn read_port_report(socket: &impl AsRawFd) -> io::Result<Option<(SocketAddr, DeliveryFailure)>> {

@@ -18,6 +18,11 @@ pub(crate) fn enable_port_reports<S>(_socket: &S, _is_ipv6: bool, _dual: bool) -
     Ok(())
 }
 
+/// Always fails: a TCP socket connects only once.
+pub(crate) fn disconnect<S>(_socket: &S) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Always returns `WouldBlock`, as an empty queue does.
 pub(crate) fn read_port_report<S>(_socket: &S) -> io::Result<Option<(SocketAddr, super::DeliveryFailure)>> {
     Err(io::ErrorKind::WouldBlock.into())

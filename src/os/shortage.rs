@@ -28,10 +28,33 @@ pub(crate) fn current() -> Option<io::Error> {
     UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).err().filter(is_shortage)
 }
 
+/// Whether the whole host has used up its processes, which also gives EAGAIN but hits the servers too.
+pub(crate) fn is_host_out_of_processes() -> bool {
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let load = read("/proc/loadavg");
+    ["/proc/sys/kernel/pid_max", "/proc/sys/kernel/threads-max"]
+        .into_iter()
+        .any(|limit| is_near_task_limit(&load, &read(limit)) == Some(true))
+}
+
+/// The count stays somewhat below the limit, because the kernel reserves some IDs and tasks keep exiting.
+fn is_near_task_limit(loadavg: &str, limit: &str) -> Option<bool> {
+    let tasks: u64 = loadavg.split_once('/')?.1.split(' ').next()?.parse().ok()?;
+    let limit: u64 = limit.trim().parse().ok()?;
+    Some(tasks >= limit - limit / 10)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use nix::libc::{ECONNREFUSED, ENFILE, ENOMEM};
+
+    #[test]
+    fn host_is_out_of_processes_only_near_the_kernels_limit() {
+        assert_eq!(is_near_task_limit("9.20 4.18 1.12 3/32511 11206\n", "32768\n"), Some(true));
+        assert_eq!(is_near_task_limit("0.20 0.18 0.12 1/480 32700\n", "32768\n"), Some(false));
+        assert_eq!(is_near_task_limit("", ""), None);
+    }
 
     #[test]
     fn only_the_limits_of_this_process_count() {

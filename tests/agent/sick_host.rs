@@ -18,6 +18,8 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 const NOBODY: u32 = 65_534;
 const NOT_RUN: &str = "The agent could not run this check";
@@ -179,6 +181,58 @@ fn server_that_exits_or_hangs_while_its_check_cannot_run_is_withdrawn() {
                     drop(server);
                 }
                 await_only(&servers);
+            }
+        });
+    }
+}
+
+#[test]
+fn server_that_fails_requests_is_withdrawn_although_the_agent_has_no_descriptors() {
+    for seed in shoal_testkit::seeds(0..4) {
+        let (host, mut rng) = (SickHost::start(), SmallRng::seed_from_u64(seed));
+        // Without a port of the instance, the kernel's tables say nothing.
+        let register = |id: &str, kind: &str, target: String| {
+            let check = json!({ kind: target, "Interval": "1s", "Timeout": "2s" });
+            host.register(&json!({ "Name": "web", "ID": id, "Check": check }));
+        };
+        let mut faults: Vec<(&str, Box<dyn FnOnce()>)> = Vec::new();
+        for id in ["503", "429", "closes", "hangs", "healthy"] {
+            let is_sick = Arc::new(AtomicBool::new(false));
+            let switch = Arc::clone(&is_sick);
+            let server = ScriptedServer::start(move |_| {
+                if !is_sick.load(Ordering::Relaxed) {
+                    return Some((200, String::new()));
+                }
+                if id == "hangs" {
+                    std::thread::park();
+                }
+                Some((id.parse().ok()?, String::new()))
+            });
+            let name = ["127.0.0.1", "localhost"][rng.random_range(0..2)];
+            register(id, "HTTP", format!("http://{name}:{}/", server.addr.port()));
+            if id != "healthy" {
+                faults.push((id, Box::new(move || switch.store(true, Ordering::Relaxed))));
+            }
+        }
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        register("exits", "TCP", listener.local_addr().unwrap().to_string());
+        faults.push(("exits", Box::new(move || drop(listener))));
+        faults.shuffle(&mut rng);
+        let await_passing = |count: usize| {
+            host.peer
+                .get_until("/v1/health/service/web?passing", |found| found.as_array().unwrap().len() == count)
+        };
+        await_passing(faults.len() + 1);
+
+        host.with_limit("nofile", 0, || {
+            host.await_log("cannot run a check");
+            while let Some((id, inject)) = faults.pop() {
+                inject();
+                let found = await_passing(faults.len() + 1);
+                assert!(
+                    found.as_array().unwrap().iter().all(|entry| entry["Service"]["ID"] != id),
+                    "{found}"
+                );
             }
         });
     }

@@ -30,6 +30,7 @@ mod http;
 mod net;
 mod runner;
 mod script;
+mod spare;
 mod tcp;
 #[cfg(feature = "agent")]
 mod tls;
@@ -44,6 +45,7 @@ pub use runner::{Outcome, Runner};
 use crate::model::{ActiveCheck, CheckStatus, CheckTarget, without_passwords};
 use crate::node::subprocess::Subprocesses;
 use fault::CheckFault;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The result of one run of a check.
@@ -72,11 +74,14 @@ pub struct Context {
     roots: tls::Roots,
     lookups: net::Lookups,
     scripts: Subprocesses,
+    spares: Arc<spare::SpareSockets>,
     udp_needs_answer: bool,
     /// In the copy for one run: the agent itself has lacked a descriptor, port or process.
     has_shortage: AtomicBool,
     /// In the same copy: the run is waiting for a name.
     is_resolving: AtomicBool,
+    /// In the same copy: the run connects through `spares`.
+    uses_spares: bool,
 }
 
 impl Context {
@@ -98,9 +103,11 @@ impl Context {
             roots: self.roots.clone(),
             lookups: self.lookups.clone(),
             scripts: self.scripts.clone(),
+            spares: Arc::clone(&self.spares),
             udp_needs_answer: self.udp_needs_answer,
             has_shortage: AtomicBool::new(false),
             is_resolving: AtomicBool::new(false),
+            uses_spares: false,
         }
     }
 
@@ -131,6 +138,18 @@ async fn run_and_leave(check: &ActiveCheck, context: &Context) -> (Finding, Opti
     }
     // Remove passwords, because every user of the API can read the output, on every node.
     (Finding { output: without_passwords(&finding.output).into_owned(), ..finding }, rest)
+}
+
+/// Repeats a run that a shortage has prevented, and returns its finding if the target is unhealthy. A success is no result,
+/// because the run resolves no names, and a lasting shortage must not go unnoticed.
+async fn find_fault_with_spares(check: &ActiveCheck, context: &Context) -> Option<Finding> {
+    if matches!(check.target, CheckTarget::Script { .. } | CheckTarget::Udp { .. }) {
+        return None;
+    }
+    let _turn = tokio::time::timeout(check.timeout, context.spares.turn.lock()).await.ok()?;
+    let context = Context { uses_spares: true, ..context.for_one_run() };
+    let (finding, _) = run_and_leave(check, &context).await;
+    (finding.status != CheckStatus::Passing && !context.has_shortage.into_inner()).then_some(finding)
 }
 
 async fn ask(check: &ActiveCheck, context: &Context) -> (Finding, Option<script::Rest>) {

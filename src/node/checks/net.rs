@@ -2,6 +2,7 @@
 //!
 //! Each run resolves the name again. Several addresses are tried in the way of "Happy Eyeballs" (RFC 8305).
 
+use super::spare::CheckStream;
 use super::{CheckFault, Context};
 use crate::edge::turns::CallTurns;
 use crate::model::HostPort;
@@ -85,7 +86,16 @@ impl CheckAddress {
 
     /// Connects to the first address that accepts the connection. If all fail, returns the error of the first
     /// address.
-    pub(super) async fn connect(&self, context: &Context) -> Result<TcpStream, CheckFault> {
+    pub(super) async fn connect(&self, context: &Context) -> Result<CheckStream, CheckFault> {
+        if context.uses_spares {
+            let Some(connected) = context.spares.connect(self).await else {
+                context.note_failure(true);
+                return Err(CheckFault::new("dial tcp: no spare socket"));
+            };
+            return connected.map_err(|error| {
+                CheckFault::at(format_args!("dial tcp {}: connect", self.authority()), &error)
+            });
+        }
         let found =
             self.addresses(context).await.map_err(|fault| CheckFault::new(format!("dial tcp: {fault}")))?;
         let stream = connect_first(&found).await.map_err(|(address, error)| {
@@ -95,7 +105,10 @@ impl CheckAddress {
         // HTTP/2 sends small packets, which Nagle's algorithm could delay by 40 ms each. If setting the
         // option fails, the connection is only slower.
         let _ = stream.set_nodelay(true);
-        Ok(stream)
+        if let Ok(peer) = stream.peer_addr() {
+            context.spares.prepare(self, peer);
+        }
+        Ok(stream.into())
     }
 }
 

@@ -6,13 +6,14 @@
 //! `(waiting / runs_max + 1) * (longest timeout + 1 s)`, if all active and queued runs hang. With no more
 //! than `runs_max` checks, no run is ever queued.
 
-use super::{Context, Finding, run_and_leave};
+use super::{Context, Finding, find_fault_with_spares, run_and_leave};
 use crate::edge::task;
 use crate::model::{ActiveCheck, CheckId, CheckStatus, Port};
 use crate::os::listeners::TcpListeners;
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -29,7 +30,7 @@ pub type Outcome = (CheckId, u64, Finding);
 #[derive(Debug)]
 pub(in crate::node) struct RunReport {
     pub(in crate::node) outcome: Outcome,
-    /// False if the agent itself lacked a descriptor, port or process, unless the server is gone or hangs.
+    /// False if the agent itself lacked a descriptor, port or process, unless it has found the server unhealthy in another way.
     pub(in crate::node) is_conclusive: bool,
 }
 
@@ -119,7 +120,7 @@ impl Runner {
             let (mut finding, rest) =
                 finding.unwrap_or_else(|_| (Finding::critical("the agent failed to run this check"), None));
             let mut is_conclusive =
-                finding.status != CheckStatus::Critical || !context.has_shortage.into_inner();
+                finding.status != CheckStatus::Critical || !context.has_shortage.load(Ordering::Relaxed);
             if !is_conclusive
                 && let Some((port, listeners)) = server
                 && let Some(fault) = find_server_fault(port, &listeners).await
@@ -129,6 +130,13 @@ impl Runner {
                     "The agent could not run this check, and {fault} on TCP port {port}: {}",
                     finding.output
                 );
+            }
+            if !is_conclusive
+                && let Ok(Some(fault)) =
+                    AssertUnwindSafe(find_fault_with_spares(&spec, &context)).catch_unwind().await
+            {
+                is_conclusive = true;
+                finding = fault;
             }
             let outcome = (check, number, finding);
             // Sending fails only when the agent is ending.

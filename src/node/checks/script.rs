@@ -13,7 +13,7 @@ use super::{CheckFault, Context, Finding, fault};
 use crate::follow::exit::describe_exit;
 use crate::model::{ActiveCheck, CheckStatus, show_duration};
 use crate::node::subprocess::Subprocess;
-use crate::os::shortage::is_shortage;
+use crate::os::shortage::{is_host_out_of_processes, is_shortage};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::process::ExitStatus;
@@ -124,7 +124,7 @@ async fn start(args: &[String], context: &Context) -> Result<(Subprocess, pipe::
         return Err(CheckFault::new("args is empty: expected a program and its arguments"));
     };
     let failed = |error: io::Error| {
-        context.note_failure(is_shortage(&error));
+        context.note_failure(is_shortage(&error) && !is_host_out_of_processes());
         if error.kind() == io::ErrorKind::NotFound && !name.contains('/') {
             return CheckFault::new(format!("exec: {name:?}: executable file not found in $PATH"));
         }

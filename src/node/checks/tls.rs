@@ -4,6 +4,7 @@
 //! never resumed, because each run checks whether a new client could connect.
 
 use super::net::CheckAddress;
+use super::spare::CheckStream;
 use super::{CheckFault, Context};
 use crate::model::CheckTls;
 use crate::outbound::{CachedFiles, TrustedCertificates, plain_error};
@@ -14,12 +15,11 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 /// A TCP connection with TLS.
-pub(super) type Secured = TlsStream<TcpStream>;
+pub(super) type Secured = TlsStream<CheckStream>;
 
 /// The ALPN name of HTTP/2 (RFC 7540, section 3.1).
 pub(super) const H2: &[u8] = b"h2";
