@@ -81,6 +81,19 @@ async fn cluster_recovers_from_any_sequence_of_faults() {
 }
 
 #[tokio::test]
+async fn closing_a_registration_reports_that_the_agent_is_gone() {
+    let sandbox = start("1").await;
+    let host = &sandbox.hosts()[0];
+    let web = host.client().keep_alive(Service::new("web").ttl(4 * PATIENCE)).await.unwrap();
+    host.kill_agent().await.unwrap();
+
+    tokio::time::pause();
+    let closed = web.close().await;
+
+    assert!(matches!(closed, Err(Error::NoAgent { .. })), "{closed:?}");
+}
+
+#[tokio::test]
 async fn control_api_needs_its_secret() {
     let sandbox = start("1").await;
     let description = std::fs::read(sandbox.hosts()[0].socket.with_file_name("sandbox.json")).unwrap();

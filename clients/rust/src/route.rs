@@ -8,7 +8,8 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-const OUTAGE_MAX: Duration = Duration::from_secs(2);
+/// Shorter than the limit of `KeepAlive::close`, so that it reports a missing agent instead of a timeout.
+const OUTAGE_MAX: Duration = Duration::from_millis(1_800);
 /// Only these fall back to the system's agent, so that nothing registers in a cluster by accident.
 const LOOKUPS: [&str; 4] = ["/v1/health/", "/v1/catalog/service", "/v1/shoal/members", "/v1/shoal/watch"];
 

@@ -7,7 +7,8 @@ import time
 
 from shoal.address import SYSTEM_SOCKET, AgentAddress
 
-_OUTAGE_SECONDS_MAX = 2.0
+# Shorter than the limit of `Registration.close`, so that it logs a missing agent before the program exits.
+_OUTAGE_SECONDS_MAX = 1.8
 
 
 class Route:
