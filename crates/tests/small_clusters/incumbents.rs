@@ -159,3 +159,23 @@ fn replacement_takes_the_name_at_once_and_keeps_it_from_a_late_or_empty_host() {
         assert!(contest.settles_on(NEW_HOST));
     }
 }
+
+#[test]
+fn host_that_keeps_crashing_loses_its_name_to_its_replacement() {
+    let keeps_name = |seed| {
+        let mut contest = NameContest::new(seed);
+        let mut saved = contest.stop(INCUMBENT, false).identity().generation;
+        contest.wait_ms(0..8_000);
+        contest.start(NEW_HOST, true, None);
+        contest.wait_ms(2_000..15_000);
+        contest.start(INCUMBENT, true, Some(saved));
+        contest.wait_ms(500..25_000);
+
+        saved = contest.stop(INCUMBENT, false).identity().generation;
+        contest.wait_ms(12_000..28_000);
+        contest.start(INCUMBENT, true, Some(saved));
+
+        contest.settles_on(NEW_HOST)
+    };
+    assert_eq!(shoal_testkit::seeds(0..200).filter(|seed| !keeps_name(*seed)).collect::<Vec<_>>(), [0; 0]);
+}

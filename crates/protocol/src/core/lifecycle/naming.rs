@@ -80,6 +80,8 @@ struct NameHolder {
     epoch: Epoch,
     /// When the holder or a member last reported that it is alive.
     seen_at: Instant,
+    /// When it displaced this node, if it did so by restarting.
+    returned_at: Option<Instant>,
     /// Set when members report that the holder has left or failed: the number of requests sent to it since.
     gone: Option<u32>,
     /// When to send the next request.
@@ -302,8 +304,9 @@ impl Lifecycle {
         cx.own.set_phase(Phase::Displaced);
         self.naming.tenure = Tenure::default();
         self.naming.started = Generation::MAX;
+        let returned_at = (epoch > members.epoch()).then_some(now);
         self.naming.holder =
-            Some(NameHolder { addr, epoch, seen_at: now, gone: None, due: now, compared: None });
+            Some(NameHolder { addr, epoch, seen_at: now, returned_at, gone: None, due: now, compared: None });
         members.withdraw(now);
         cx.dissemination.clear();
         cx.dissemination.mute(Some(cx.own.key()));
@@ -336,7 +339,12 @@ impl Lifecycle {
         let is_silent =
             cx.now.since(holder.seen_at) >= cx.config.isolation_timeout(lower.members.live_count());
         if is_silent || holder.gone.is_some_and(|asks| asks >= LAST_ASKS) {
-            self.naming.tenure.note_absent_holder(cx.config.restart_grace, cx.now);
+            let grace = cx.config.restart_grace;
+            self.naming.tenure.note_absent_holder(grace, cx.now);
+            // A host that keeps crashing would otherwise displace its replacement at every start.
+            if holder.returned_at.is_some_and(|at| holder.seen_at.since(at) < grace) {
+                self.naming.tenure.defeated = Some(holder.addr);
+            }
             return self.take_name_back(holder.epoch, lower, cx);
         }
         let wait = match holder.gone {
