@@ -224,6 +224,25 @@ fn busy_hosts_do_not_delay_a_failover_after_a_power_cut() {
 }
 
 #[test]
+fn busy_caller_marks_a_frozen_host_as_failed_together_with_the_calm_ones() {
+    most_seeds(85, 20, |seed| {
+        let (mut world, hosts) = calm("busy_caller", seed, [3, 4, 10, 50][seed as usize % 4]);
+        let (busy, frozen, others) = (hosts[0], hosts[1], &hosts[2..]);
+        world.starve(busy, 0.2, ms(10));
+        world.run_for(secs(15));
+        let has_judged = |world: &World, by| world.status(by, frozen) == Some(MemberStatus::Failed);
+
+        world.pause(frozen);
+        time_until(&mut world, |world| others.iter().all(|by| has_judged(world, *by)));
+        let delay = time_until(&mut world, |world| has_judged(world, busy));
+
+        println!("delayed by {delay:?}");
+        assert!(delay < secs(4), "{delay:?}\nreplay: {}", world.replay());
+        delay < ms(700)
+    });
+}
+
+#[test]
 fn heavy_loss_costs_at_most_ten_times_the_idle_traffic() {
     each_seed(5, |seed| {
         let (mut world, hosts) = calm("heavy_loss_costs", seed, 100);

@@ -59,6 +59,8 @@ pub(super) struct Suspicion {
     patience: Patience,
     /// Members that suspect it themselves: the first accuser, and as many as can confirm.
     accusers: Vec<NodeKey>,
+    /// Up to [`JUDGES_MIN`] members that have marked it as failed.
+    judges: BTreeSet<NodeKey>,
     /// How many of the accusers got a report from their kernel that the port is closed.
     refused: usize,
     /// What this node's own accusation added to its health score.
@@ -169,6 +171,7 @@ impl Suspicions {
             due,
             patience,
             accusers: Vec::new(),
+            judges: BTreeSet::new(),
             refused: 0,
             cost: 0,
             up_since: None,
@@ -344,6 +347,11 @@ impl Swim {
     /// Counts a member as an accuser because it reported the suspect as failed. Its `Down` update is what
     /// travels, so no accusation is spread.
     pub(super) fn count_accuser(&mut self, a: &Accusation, now: Instant) {
+        if let Some(suspicion) = self.suspicions.get_mut(a.subject)
+            && suspicion.judges.len() < JUDGES_MIN
+        {
+            suspicion.judges.insert(a.accuser);
+        }
         if self.suspicions.confirm(a, now) {
             self.count_witnesses(now);
         }
@@ -462,7 +470,7 @@ impl Swim {
     }
 
     /// Extends the timeout by this agent's health score, up to one basic suspicion timeout. A starved agent waits for at least
-    /// twice the shortest timeout, even if others have reached their verdict, unless port checks confirm the suspicion.
+    /// twice the shortest timeout, unless port checks or the verdicts of others confirm the suspicion.
     fn doubts_itself(&mut self, key: NodeKey, now: Instant) -> bool {
         let Some(s) = self.suspicions.get(key) else { return false };
         let unit = self.config.suspicion_timeout(self.peers.live().len() + 1);
@@ -471,7 +479,9 @@ impl Swim {
         if s.up_since.is_none() {
             due += self.runtime.health.stretch(wait).min(unit.max(wait));
         }
-        if self.is_starved && !s.has_only_closed_ports {
+        let others = self.peers.live().len().saturating_sub(1);
+        let is_judged = s.judges.len() >= others.clamp(1, JUDGES_MIN);
+        if self.is_starved && !s.has_only_closed_ports && !is_judged {
             due = due.max(s.since + wait.min(s.patience.min) * 2);
         }
         let doubts = due > now;
@@ -507,6 +517,10 @@ impl Swim {
 /// Number of accusers, each after a probe of its own, that a member needs before it can be marked failed.
 /// Applies where there are more than two members.
 const ACCUSERS_MIN: usize = 2;
+
+/// Verdicts of other members that end a starved agent's extra wait. With one, a single mistake would spread through a starved
+/// cluster.
+const JUDGES_MIN: usize = 2;
 
 /// The longest `suspicion_min` of a suspect that counts at members with a shorter one. A member must not escape
 /// its failure by what it publishes.
