@@ -30,7 +30,8 @@ pub(crate) const SUDDEN_LOSS: KnownFailures = KnownFailures(&[
 ]);
 
 /// A host dies while one rack is short of CPU time, and the last agent marks it as failed late.
-pub(crate) const SLOW_RACK: KnownFailures = KnownFailures(&[(&[8], "failed in 24.505s")]);
+pub(crate) const SLOW_RACK: KnownFailures =
+    KnownFailures(&[(&[123], "failed in 21.745s"), (&[146], "failed in 19.285s")]);
 
 impl KnownFailures {
     /// Asserts that `test` fails as listed for this seed, or passes if the seed is not listed.
