@@ -22,8 +22,8 @@ pub(crate) const CRASHED_AGENT: KnownFailures = KnownFailures(&[(&[5, 16], "left
 
 /// The network suddenly loses half of all packets. A change reaches the last agent only by repair.
 pub(crate) const SUDDEN_LOSS: KnownFailures = KnownFailures(&[
-    (&[9], "a change after 4.233s"),
-    (&[15], "a change after 6.554s"),
+    (&[9], "a change after 4.002s"),
+    (&[15], "a change after 4.68s"),
     (&[25], "a change after 6.137s"),
     (&[32], "a change after 1.748s"),
     (&[45], "a change after 3.038s"),
