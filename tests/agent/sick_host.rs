@@ -188,6 +188,7 @@ fn server_that_exits_or_hangs_while_its_check_cannot_run_is_withdrawn() {
 
 #[test]
 fn server_that_fails_requests_is_withdrawn_although_the_agent_has_no_descriptors() {
+    type Fault = Box<dyn FnOnce()>;
     for seed in shoal_testkit::seeds(0..4) {
         let (host, mut rng) = (SickHost::start(), SmallRng::seed_from_u64(seed));
         // Without a port of the instance, the kernel's tables say nothing.
@@ -195,7 +196,7 @@ fn server_that_fails_requests_is_withdrawn_although_the_agent_has_no_descriptors
             let check = json!({ kind: target, "Interval": "1s", "Timeout": "2s" });
             host.register(&json!({ "Name": "web", "ID": id, "Check": check }));
         };
-        let mut faults: Vec<(&str, Box<dyn FnOnce()>)> = Vec::new();
+        let mut faults = Vec::<(_, Fault)>::new();
         for id in ["503", "429", "closes", "hangs", "healthy"] {
             let is_sick = Arc::new(AtomicBool::new(false));
             let switch = Arc::clone(&is_sick);
