@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 from agents import Cluster, free_port, poll
 from browser import Browser
 from incidents import Incidents
-from page_checks import CONTRAST, FOCUSED, NAMELESS, SHAPE, UNITS, withholds_all_clear
+from page_checks import AGENT_GONE, CONTRAST, FOCUSED, NAMELESS, SHAPE, UNITS, withholds_all_clear
 from refusals import Refusals
 
 ROUTES = ["#/services", "#/members", "#/callers", "#/latency", "#/events", "#/metrics"]
@@ -119,7 +119,7 @@ class Checks:
         lone.register("back")
         page.wait("document.querySelector('#banner').hidden && document.querySelector('#link.is-live')", "it is found again", patience=15)
         page.wait("document.querySelector('.service-list').innerText.includes('back')", "and what it knows now")
-        self.settle(page, f"http://127.0.0.1:{port}", allowed=("ERR_CONNECTION", "ERR_EMPTY_RESPONSE", "ERR_INCOMPLETE"))
+        self.settle(page, f"http://127.0.0.1:{port}", allowed=AGENT_GONE)
 
     def an_agent_that_stands_still_or_hears_nobody_is_said(self):
         port = free_port()

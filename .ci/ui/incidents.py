@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from page_checks import CONTRAST, NAMELESS, SHAPE, withholds_all_clear
+from page_checks import AGENT_GONE, CONTRAST, NAMELESS, SHAPE, withholds_all_clear
 
 # Who looks up what, among 40 services. `orders` and `payments` form a cycle.
 SHOP = {
@@ -166,7 +166,7 @@ class Incidents:
         expect_bar(page, 2, ".* unknown .*passing")
         click(page, ".segment.state-unknown")
         expect_text(page, ".moment", "what callers got is unknown")
-        self._finish(page, here, there, allowed=("ERR_CONNECTION", "ERR_EMPTY_RESPONSE", "ERR_INCOMPLETE"))
+        self._finish(page, here, there, allowed=AGENT_GONE)
 
     def database_is_red_only_without_a_writer(self) -> None:
         """A healthy pair, a conflict, a failed host, and a host that leaves with the last instance."""

@@ -220,3 +220,7 @@ UNITS = {
         return ['web-10', 'web-2', 'Web-1'].sort(f.byName).join() === 'Web-1,web-2,web-10';
     """,
 }
+
+
+# What Chromium logs for a request whose agent was killed, depending on how far the request had got.
+AGENT_GONE = ("ERR_CONNECTION", "ERR_SOCKET_NOT_CONNECTED", "ERR_EMPTY_RESPONSE", "ERR_INCOMPLETE")
