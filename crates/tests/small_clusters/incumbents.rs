@@ -19,7 +19,6 @@ enum NameMistake {
     /// At an address through which members try to join.
     RenamedJoinHost,
     DuringRestart,
-    AfterCrash,
     DuringPause,
 }
 
@@ -107,8 +106,8 @@ fn incumbent_wins(mistake: NameMistake, seed: u64) -> bool {
             // Members try a failed address only every few seconds.
             contest.wait_ms(10_000..10_001);
         }
-        DuringRestart | AfterCrash => {
-            let saved = contest.stop(INCUMBENT, mistake == DuringRestart).identity().generation;
+        DuringRestart => {
+            let saved = contest.stop(INCUMBENT, true).identity().generation;
             contest.wait_ms(0..8_000);
             contest.start(NEW_HOST, true, None);
             contest.wait_ms(1..2 << (seed % 14));
@@ -134,7 +133,7 @@ fn incumbent_wins(mistake: NameMistake, seed: u64) -> bool {
 
 #[test]
 fn incumbent_that_answers_keeps_its_name() {
-    let mistakes = [Renamed, RenamedJoinHost, DuringRestart, AfterCrash, DuringPause];
+    let mistakes = [Renamed, RenamedJoinHost, DuringRestart, DuringPause];
     let runs = shoal_testkit::seeds(0..200).flat_map(|seed| mistakes.map(|mistake| (mistake, seed)));
     assert_eq!(runs.filter(|(mistake, seed)| !incumbent_wins(*mistake, *seed)).collect::<Vec<_>>(), []);
 }
@@ -161,10 +160,31 @@ fn replacement_takes_the_name_at_once_and_keeps_it_from_a_late_or_empty_host() {
 }
 
 #[test]
+fn replacement_of_a_crashed_host_is_never_displaced_by_it() {
+    for seed in shoal_testkit::seeds(0..200) {
+        let mut contest = NameContest::new(seed);
+        let mut saved = contest.stop(INCUMBENT, false).identity().generation;
+        contest.wait_ms(0..1_000 << (seed % 5));
+        contest.start(NEW_HOST, true, None);
+        contest.net.until(Duration::from_millis(1_300), |net| net.agent(NEW_HOST).has_joined());
+
+        for _ in 0..4 {
+            contest.wait_ms(500..1_000 << (seed % 4));
+            contest.start(INCUMBENT, true, Some(saved));
+            contest.wait_ms(100..5_000);
+            assert_eq!(contest.net.agent(NEW_HOST).name_holder(), None);
+            saved = contest.stop(INCUMBENT, false).identity().generation;
+        }
+
+        assert!(contest.settles_on(NEW_HOST));
+    }
+}
+
+#[test]
 fn host_that_keeps_crashing_loses_its_name_to_its_replacement() {
     let keeps_name = |seed| {
         let mut contest = NameContest::new(seed);
-        let mut saved = contest.stop(INCUMBENT, false).identity().generation;
+        let mut saved = contest.stop(INCUMBENT, seed % 2 == 0).identity().generation;
         contest.wait_ms(0..8_000);
         contest.start(NEW_HOST, true, None);
         contest.wait_ms(2_000..15_000);

@@ -490,12 +490,8 @@ fn refer_elsewhere(sender: JoinSender, lower: &LowerParts<'_>, cx: &mut Cx) {
 /// How much restart grace is left to a member that has the requested name at another address.
 fn absent_holder(request: &JoinRequest, members: &MemberList, cx: &Cx) -> Option<Restarting> {
     let key = request.name.key();
-    let known = members.peers().get(key).filter(|known| known.addr != request.addr)?;
-    members.restart_notice(key, cx.now).or_else(|| {
-        let left = cx.config.restart_grace.checked_sub(known.in_state_for(cx.now))?;
-        let grace_ms = u32::try_from(left.as_millis()).ok()?;
-        (known.state == Liveness::Down).then_some(Restarting { key, epoch: known.epoch, grace_ms })
-    })
+    members.peers().get(key).filter(|known| known.addr != request.addr)?;
+    members.restart_notice(key, cx.now)
 }
 
 /// Decides about another node's request, and adds the node to the members if it is welcome.

@@ -127,6 +127,8 @@ impl Naming {
         if against < Some(rival.epoch) && self.tenure.yields_to(rival, members.epoch(), cx.now) {
             self.contest =
                 Some(Contest { began: cx.now, joined: false, since: cx.own.generation(), against });
+        } else if !is_member && against.is_some_and(|known| known.generation() < rival.epoch.generation()) {
+            self.contest = None;
         }
         let is_replaced = is_member && rival.epoch > members.epoch();
         self.current_contest(is_replaced, members, cx).against = against.max(Some(rival.epoch));

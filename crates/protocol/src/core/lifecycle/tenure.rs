@@ -35,9 +35,10 @@ pub(super) struct Tenure {
     pub(super) is_vetted: bool,
     /// The last rival that lost. It gets no second chance.
     pub(super) defeated: Option<SocketAddr>,
-    /// The end of the probation towards a holder that was never marked as failed.
+    /// The end of the probation towards a holder that was paused or cut off, but not marked as failed.
     yields_until: Instant,
-    /// The same towards one whose agent has restarted. A failed holder that comes back in its old epoch was replaced on purpose.
+    /// The same towards one whose agent has restarted. A crash gives no such right: the host may be broken, and this node its
+    /// replacement.
     yields_to_restart_until: Instant,
 }
 
@@ -46,6 +47,7 @@ impl Tenure {
     pub(super) fn note_first_member(&mut self, cx: &Cx) {
         if !self.is_vetted && self.last_run.is_none() {
             self.note_unanswered(cx);
+            self.note_absent_holder(cx.config.restart_grace, cx.now);
         }
     }
 
@@ -69,9 +71,7 @@ impl Tenure {
 
     /// Whether this node, in `epoch`, is on probation towards the rival.
     pub(super) fn yields_to(&self, rival: NameRival, epoch: Epoch, now: Instant) -> bool {
-        let has_restarted = rival.epoch > epoch;
-        (now < self.yields_until || (has_restarted && now < self.yields_to_restart_until))
-            && rival.since < epoch.generation()
-            && self.defeated != Some(rival.addr)
+        let until = if rival.epoch > epoch { self.yields_to_restart_until } else { self.yields_until };
+        now < until && rival.since < epoch.generation() && self.defeated != Some(rival.addr)
     }
 }
