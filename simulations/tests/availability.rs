@@ -184,6 +184,36 @@ fn port_that_was_closed_for_minutes_reopens_only_if_its_host_kept_responding() {
     });
 }
 
+/// To deputies, a new machine at the address is a host whose network works before its server does.
+#[test]
+fn unreachable_host_comes_back_only_if_its_server_kept_running() {
+    each_seed(40, |seed| {
+        let mut site = Site::new("unreachable_host_comes_back", seed);
+        site.world.crash(site.owner);
+        site.assert_stays(true, 4..20);
+        let is_same_machine = seed.is_multiple_of(4);
+        if !is_same_machine {
+            site.world.end_programs(site.owner, None);
+            let shutdown = site.time(0..15) * site.rng.random_range(0..2);
+            site.world.run_for(shutdown);
+        }
+        site.world.partition(&[&[site.owner]]);
+        site.world.run_for(secs(15));
+        site.assert_stays(false, 1..30);
+
+        site.world.heal();
+        if is_same_machine {
+            site.world.run_for(secs(11));
+        } else {
+            site.assert_stays(false, 1..8);
+            site.world.start_programs(site.owner, None);
+        }
+
+        site.disturb_a_reader(is_same_machine);
+        site.assert_stays(is_same_machine, 10..11);
+    });
+}
+
 #[test]
 fn frozen_server_is_out_of_use_until_it_thaws_whatever_happens_to_deputies() {
     each_seed(10, |seed| {

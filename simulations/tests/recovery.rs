@@ -7,7 +7,7 @@ use crate::silence::{opinions, time_until};
 use crate::{add, each_seed, most_seeds, ms, secs, sent};
 use shoal_protocol::core::Config;
 use shoal_protocol::model::{EntryKey, LocalCommand, MemberStatus};
-use shoal_simulator::scenario::cluster;
+use shoal_simulator::scenario::{cluster, service};
 use shoal_simulator::{Conditions, HostId, World};
 use std::time::Duration;
 
@@ -220,6 +220,32 @@ fn busy_hosts_do_not_delay_a_failover_after_a_power_cut() {
         // A probe and a doubled suspicion would take longer.
         assert!(took < secs(5), "{took:?}\nreplay: {}", world.replay());
         assert_eq!(world.metrics().verdicts, []);
+    });
+}
+
+#[test]
+fn starved_cluster_tells_a_pause_from_a_power_cut_without_checking_service_ports() {
+    most_seeds(85, 40, |seed| {
+        let (mut world, hosts) = calm("starved_cluster_tells", seed, 8);
+        let (host, mut definition) = (hosts[1], Box::new(service("web-0", "web")));
+        match seed % 2 {
+            0 => definition.service.port = 0,
+            _ => definition.service.address = "10.200.0.1".to_owned(),
+        }
+        world
+            .command(host, &LocalCommand::RegisterService { definition, replace_existing_checks: true })
+            .expect("accepted");
+        hosts.iter().for_each(|host| world.slow_cpu(*host, ms(50)));
+        world.run_for(secs(20));
+
+        pause(&mut world, &[host], secs(2));
+        world.run_for(secs(30));
+        let took = time_to_fail(&mut world, host);
+
+        println!("failed in {took:?}");
+        assert!(took <= secs(12), "{took:?}\nreplay: {}", world.replay());
+        assert_eq!(world.metrics().verdicts, []);
+        took < ms(5_500)
     });
 }
 

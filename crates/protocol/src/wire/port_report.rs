@@ -58,7 +58,7 @@ pub(crate) struct ServerReport {
     pub(crate) reached_at: Option<IpAddr>,
     /// The `open` ports without a sign of life, in ascending order.
     pub(crate) quiet: Vec<(Port, ServerState)>,
-    /// The host has not responded to this deputy for so long that its address may have been reused.
+    /// This deputy suspects that the host's address has been reused.
     pub(crate) is_lost: bool,
 }
 

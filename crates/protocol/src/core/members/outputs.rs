@@ -298,7 +298,7 @@ impl MemberList {
         {
             cx.out.send(addr, &[ping]);
         }
-        self.swim.follow_ports(key, self.port_checks.are_all_closed(key));
+        self.swim.follow_ports(key, self.port_checks.are_all_closed(key, cx.now));
     }
 
     /// Also returns when that state ends by itself.

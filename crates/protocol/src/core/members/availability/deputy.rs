@@ -5,6 +5,7 @@
 //! delays until three vouch. Probers and accusers do not wait, so there can be more, of which the best three stay.
 
 use super::Availability;
+use super::power_check::PowerCheck;
 use super::reports::{PortReports, UNREACHED_ROUND};
 use super::restart_watch::{HostPower, RestartWatch};
 use super::run::{CheckQueue, PortRun, RunPurpose, connect_within};
@@ -109,6 +110,7 @@ impl DeputyLimits {
 pub(super) struct Deputy {
     pub(super) run: Option<PortRun>,
     pub(super) watch: Option<RestartWatch>,
+    pub(super) power: Option<PowerCheck>,
     pub(super) targets: CheckTargets,
     /// When the member's table may be read again, and whether a review has had to do without.
     reread_at: Instant,
@@ -136,6 +138,9 @@ impl Deputy {
         let now = cx.now;
         self.was_one_of_many =
             member.is_one_of_many || (self.was_one_of_many && member.state != OwnerVouch::Answers);
+        let is_suspect =
+            matches!(member.state, OwnerVouch::Reported | OwnerVouch::Unresponsive) && member.shown.is_live();
+        self.power.take_if(|check| !is_suspect || !member.is_still(&check.member));
         let requested = self.requested.take();
         let vacant_since = self.vacancy.take().map_or(now, |(since, _)| since);
         if !member.is_enabled
@@ -154,6 +159,10 @@ impl Deputy {
             return self.watch_restart(vacant_since, member, limits, cx);
         }
         self.watch.take_if(|watch| watch.power != HostPower::Off || member.state == OwnerVouch::Answers);
+        let is_uncheckable = self.targets.ports.is_empty() && self.targets.instances > 0;
+        if is_suspect && is_uncheckable && self.power.is_none() && cx.pace.is_starved(now) {
+            self.power = PowerCheck::begin(member.known, &mut limits.queue, cx);
+        }
 
         let may_succeed = |run: &PortRun| {
             run.purpose == RunPurpose::Rank
@@ -229,6 +238,10 @@ impl Deputy {
             connect_within(&cx.config)
         };
         run.continue_check(patience, !member.shown.is_live(), reports, cx);
+        run.outage.take_if(|_| !reports.is_reached() || run.purpose == RunPurpose::Rank);
+        if let Some(outage) = &mut run.outage {
+            outage.knock_if_due(&run.member, queue, cx);
+        }
     }
 
     /// The run to begin now, if any.
@@ -321,7 +334,9 @@ impl Deputy {
         });
         let others = [
             self.run.as_ref().and_then(PortRun::next_wait),
+            self.run.as_ref().and_then(|run| Some(run.outage?.next_knock)),
             self.watch.as_ref().map(RestartWatch::next),
+            self.power.as_ref().and_then(|check| check.off_at),
             self.vacancy.map(|(_, at)| at),
             self.has_stale_targets.then_some(self.reread_at),
         ];

@@ -15,7 +15,8 @@
 //! server's sign of life there after the agent's last answer. Any member may then check it, and a closed port can reopen. Any
 //! other host may have vanished with its agent, and another machine may have its address. Only members to which the agent has
 //! proven the address check such a host, and only while their [run] of connections is unbroken. An agent that has just been away
-//! may have missed a break, so its run yields to any. A host that responds to no deputy for a minute ceases to be reached.
+//! may have missed a break, so its run yields to any. A host ceases to be reached if its [outage] lasts a minute, or ends with a
+//! refusal.
 //!
 //! **4. Doubt never takes away more than half.** A silent host, a flapping host and a mute port only rank their instances last.
 //! A port that stays mute for 7 s makes its instances last resorts. The owner of a flapping check delays its recovery only while
@@ -26,7 +27,9 @@
 //! `on_agent_failure` afterwards.
 
 mod deputy;
+mod outage;
 mod port_checks;
+mod power_check;
 mod reports;
 mod restart_watch;
 mod returns;

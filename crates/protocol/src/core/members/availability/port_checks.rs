@@ -205,9 +205,10 @@ impl PortChecks {
         self.members.get(&key).is_some_and(|ports| !ports.accepting.is_empty())
     }
 
-    /// Whether the member's ports have been checked, and none accepts connections.
-    pub(crate) fn are_all_closed(&self, key: NodeKey) -> bool {
-        self.troubles(key).is_some() && !self.accepts_any(key)
+    /// Whether the member's ports have been checked and none accepts connections, or its host seems to be off.
+    pub(crate) fn are_all_closed(&self, key: NodeKey, now: Instant) -> bool {
+        let off_at = self.members.get(&key).and_then(|ports| ports.deputy.power.as_ref()?.off_at);
+        off_at.is_some_and(|at| at <= now) || (self.troubles(key).is_some() && !self.accepts_any(key))
     }
 
     pub(crate) fn to_save(&self, key: NodeKey) -> SavedPorts {
@@ -301,6 +302,9 @@ impl PortChecks {
         cx: &Cx,
     ) -> bool {
         let Some(MemberPorts { deputy, reports, .. }) = self.members.get_mut(&key) else { return false };
+        if let Some(check) = deputy.power.as_mut().filter(|_| !signs.is_empty()) {
+            check.off_at = None;
+        }
         if let Some(watch) = &mut deputy.watch {
             for (_, sign) in signs {
                 watch.handle_sign(number, *sign, &deputy.targets);

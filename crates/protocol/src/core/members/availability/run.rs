@@ -3,6 +3,7 @@
 //! A failed connection is retried once, and then *breaks* the run for that port. This deputy may be cut off, so the deputies whose
 //! own run stands connect again at once, and one success keeps the port open.
 
+use super::outage::HostOutage;
 use super::reports::{PortReports, UNREACHED_ROUND};
 use super::server::ServerWait;
 use super::targets::CheckTargets;
@@ -21,7 +22,7 @@ use std::time::Duration;
 pub(super) const CHECK_EVERY: Duration = Duration::from_secs(10);
 /// How long a connection may take. The kernel repeats its first packet after a second.
 const CONNECT_WITHIN: Duration = Duration::from_millis(1_250);
-/// A new machine rarely boots at a dead host's address within this time.
+/// The longest [`HostOutage`]. A firewall can hide a new machine's refusals, but few boot within this time.
 const LOST_AFTER: Duration = Duration::from_secs(60);
 pub(super) const ATTEMPTS: u32 = 2;
 /// Checks that an agent begins at once, and the time between further ones.
@@ -84,6 +85,16 @@ impl CheckQueue {
         now + self.busy_until.since(now).saturating_sub(CHECK_GAP * (CHECKS_AT_ONCE - 1))
     }
 
+    /// Makes a single connection outside a run, unless that could delay a check. Returns whether it did.
+    pub(super) fn knock(&mut self, member: &MemberUpdate, port: Port, cx: &mut Cx) -> bool {
+        let has_room = self.busy_until <= cx.now + CHECK_GAP * (CHECKS_AT_ONCE / 4);
+        if has_room {
+            let (node, addr, number) = (member.key, member.addr.ip(), self.reserve(cx.now).0);
+            cx.out.emit(Event::PortCheckDue(PortCheck { node, number, addr, ports: vec![port] }));
+        }
+        has_room
+    }
+
     /// Returns the number of a new check, and when it may begin.
     pub(super) fn reserve(&mut self, now: Instant) -> (u64, Instant) {
         let slot = self.next_slot(now);
@@ -118,8 +129,10 @@ pub(super) struct PortRun {
     pub(super) report: Option<PortReport>,
     /// A server has shown a sign of life, which makes the host reached.
     pub(super) has_seen_life: bool,
-    /// The host has neither accepted nor refused a connection for [`LOST_AFTER`].
+    /// Another machine may have the host's address.
     pub(super) is_lost: bool,
+    pub(super) outage: Option<HostOutage>,
+    last_open: Option<Port>,
     responded_at: Instant,
     ports: BTreeMap<Port, PortState>,
     /// For each open port, with the number of the check that opened it.
@@ -144,6 +157,8 @@ impl PortRun {
             report: None,
             has_seen_life: false,
             is_lost: false,
+            outage: None,
+            last_open: None,
             responded_at: now,
             ports: BTreeMap::new(),
             servers: BTreeMap::new(),
@@ -313,9 +328,14 @@ impl PortRun {
             };
             self.round = self.round.max(round);
         }
-        self.is_lost |= check.skipped.is_empty() && cx.now.since(self.responded_at) >= LOST_AFTER;
-        self.has_seen_life &= !self.is_lost;
+        let is_unanswered = check.skipped.is_empty() && self.responded_at <= check.began;
         self.note_result(reports);
+        if is_unanswered && cx.now.since(self.responded_at) >= LOST_AFTER {
+            self.lose_host();
+        } else if is_unanswered && !self.has_open_port() {
+            let port = self.last_open.or_else(|| self.ports.keys().next().copied());
+            self.outage = port.map(|port| HostOutage { port, next_knock: cx.now });
+        }
         // With a long `probe_timeout`, the attempts can outlast the period.
         self.due = self.due.max(cx.now + CHECK_GAP);
     }
@@ -332,9 +352,7 @@ impl PortRun {
         let mut has_opened = false;
         let mut is_running = false;
         for &(port, sign) in signs {
-            if sign != PortSign::NotTried {
-                (self.responded_at, self.is_lost) = (now, false);
-            }
+            self.note_response(port, sign, now);
             let found = match sign {
                 PortSign::NotTried => {
                     if let Some(check) = self.check.as_mut().filter(|check| check.number == number) {
@@ -371,6 +389,25 @@ impl PortRun {
             self.note_result(reports);
         }
         is_running
+    }
+
+    fn note_response(&mut self, port: Port, sign: PortSign, now: Instant) {
+        match sign {
+            PortSign::NotTried => return,
+            PortSign::Refused if self.outage.is_some_and(|outage| outage.port == port) => self.lose_host(),
+            PortSign::Refused => {}
+            PortSign::Accepted | PortSign::Unwatched | PortSign::Alive => {
+                (self.last_open, self.is_lost) = (Some(port), false);
+                if self.outage.take().is_some() && self.check.is_none() {
+                    self.due = now;
+                }
+            }
+        }
+        self.responded_at = now;
+    }
+
+    const fn lose_host(&mut self) {
+        (self.is_lost, self.has_seen_life, self.outage) = (true, false, None);
     }
 
     fn note_result(&mut self, reports: &PortReports) {

@@ -103,9 +103,11 @@ impl Suspicion {
     fn wait(&self) -> Duration {
         let confirmed = u32::try_from(self.accusers.len().saturating_sub(1)).unwrap_or(u32::MAX);
         let wait = self.patience.after(confirmed);
-        let crashed =
-            self.patience.confirmations > 0 && self.is_crowd() && self.refused == self.accusers.len();
-        if crashed { wait / REFUSED_SHARE } else { wait }
+        if self.has_crashed() { wait / REFUSED_SHARE } else { wait }
+    }
+
+    fn has_crashed(&self) -> bool {
+        self.patience.confirmations > 0 && self.is_crowd() && self.refused == self.accusers.len()
     }
 
     /// Whether there are enough accusers for the shortest timeout.
@@ -470,7 +472,7 @@ impl Swim {
     }
 
     /// Extends the timeout by this agent's health score, up to one basic suspicion timeout. A starved agent waits for at least
-    /// twice the shortest timeout, unless port checks or the verdicts of others confirm the suspicion.
+    /// twice the shortest timeout, unless closed ports or the verdicts of others confirm the suspicion.
     fn doubts_itself(&mut self, key: NodeKey, now: Instant) -> bool {
         let Some(s) = self.suspicions.get(key) else { return false };
         let unit = self.config.suspicion_timeout(self.peers.live().len() + 1);
@@ -481,7 +483,7 @@ impl Swim {
         }
         let others = self.peers.live().len().saturating_sub(1);
         let is_judged = s.judges.len() >= others.clamp(1, JUDGES_MIN);
-        if self.is_starved && !s.has_only_closed_ports && !is_judged {
+        if self.is_starved && !s.has_only_closed_ports && !s.has_crashed() && !is_judged {
             due = due.max(s.since + wait.min(s.patience.min) * 2);
         }
         let doubts = due > now;

@@ -1,0 +1,29 @@
+//! Tells the end of a network outage from a new machine at a dead host's address.
+//!
+//! After an outage, the server accepts the first connection that gets through. A new machine has its network before its servers,
+//! so it refuses that connection. It may do so for only a second, so deputies *knock* at one port between their checks.
+
+use super::run::CheckQueue;
+use crate::core::context::Cx;
+use crate::model::{Instant, Port};
+use crate::wire::frame::MemberUpdate;
+use std::time::Duration;
+
+const KNOCK_EVERY: Duration = Duration::from_millis(500);
+
+/// A reached host has neither accepted nor refused the connections of a check.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct HostOutage {
+    /// The port at which a refusal gives a new machine away.
+    pub(super) port: Port,
+    pub(super) next_knock: Instant,
+}
+
+impl HostOutage {
+    pub(super) fn knock_if_due(&mut self, member: &MemberUpdate, queue: &mut CheckQueue, cx: &mut Cx) {
+        if self.next_knock <= cx.now {
+            self.next_knock = cx.now + KNOCK_EVERY;
+            queue.knock(member, self.port, cx);
+        }
+    }
+}
