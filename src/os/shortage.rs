@@ -3,9 +3,12 @@
 //! ENFILE and ENOMEM do not count, because they hit the host's servers too.
 
 use nix::libc::{EADDRINUSE, EADDRNOTAVAIL, EAGAIN, EMFILE};
+use nix::unistd::Pid;
+use rustix::process::{Resource, getrlimit};
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::path::Path;
 
 /// For a call that opens a descriptor, binds to any free port, or starts a process.
 pub(crate) fn is_shortage(error: &io::Error) -> bool {
@@ -28,20 +31,32 @@ pub(crate) fn current() -> Option<io::Error> {
     UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).err().filter(is_shortage)
 }
 
-/// Whether the whole host has used up its processes, which also gives EAGAIN but hits the servers too.
-pub(crate) fn is_host_out_of_processes() -> bool {
-    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-    let load = read("/proc/loadavg");
-    ["/proc/sys/kernel/pid_max", "/proc/sys/kernel/threads-max"]
-        .into_iter()
-        .any(|limit| is_near_task_limit(&load, &read(limit)) == Some(true))
+/// Whether Shoal's threads and `processes` take at least half of the lowest limit on tasks. Otherwise others have used up a limit
+/// that they share with it, such as a container's. Those may be the servers, and they cannot start a thread either.
+pub(crate) fn fills_task_limit(processes: impl Iterator<Item = Pid>) -> bool {
+    let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let limits =
+        [getrlimit(Resource::Nproc).current, cgroup_task_limit(&cgroups, Path::new("/sys/fs/cgroup"))];
+    let Some(limit) = limits.into_iter().flatten().min() else { return false };
+    let threads =
+        |process: Pid| std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
+    // An embedded node shares its process with an application.
+    let own = threads(Pid::this()).filter(|thread| {
+        std::fs::read(thread.path().join("comm")).is_ok_and(|name| name.starts_with(b"shoal"))
+    });
+    own.chain(processes.flat_map(threads)).zip(1..).any(|(_, count): (_, u64)| count * 2 >= limit)
 }
 
-/// The count stays somewhat below the limit, because the kernel reserves some IDs and tasks keep exiting.
-fn is_near_task_limit(loadavg: &str, limit: &str) -> Option<bool> {
-    let tasks: u64 = loadavg.split_once('/')?.1.split(' ').next()?.parse().ok()?;
-    let limit: u64 = limit.trim().parse().ok()?;
-    Some(tasks >= limit - limit / 10)
+/// The lowest `pids.max` of this process's cgroup and its ancestors, in either version of cgroups.
+fn cgroup_task_limit(cgroups: &str, root: &Path) -> Option<u64> {
+    let groups = cgroups.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/"));
+    groups
+        .filter(|(controller, _)| matches!(*controller, "" | "pids"))
+        .flat_map(|(controller, path)| {
+            Path::new(path).ancestors().map(move |group| root.join(controller).join(group))
+        })
+        .filter_map(|group| std::fs::read_to_string(group.join("pids.max")).ok()?.trim().parse().ok())
+        .min()
 }
 
 #[cfg(test)]
@@ -50,10 +65,18 @@ mod tests {
     use nix::libc::{ECONNREFUSED, ENFILE, ENOMEM};
 
     #[test]
-    fn host_is_out_of_processes_only_near_the_kernels_limit() {
-        assert_eq!(is_near_task_limit("9.20 4.18 1.12 3/32511 11206\n", "32768\n"), Some(true));
-        assert_eq!(is_near_task_limit("0.20 0.18 0.12 1/480 32700\n", "32768\n"), Some(false));
-        assert_eq!(is_near_task_limit("", ""), None);
+    fn lowest_limit_of_a_cgroup_and_its_ancestors_applies() {
+        let root = tempfile::tempdir().unwrap();
+        for (group, limit) in [("pod", "100\n"), ("pod/a", "max\n"), ("pod/b", "20\n"), ("pids", "7\n")] {
+            std::fs::create_dir(root.path().join(group)).unwrap();
+            std::fs::write(root.path().join(group).join("pids.max"), limit).unwrap();
+        }
+        let cgroups = ["0::/pod/a\n", "0::/pod/b\n", "8:pids:/docker/1f\n0::/\n", "0::/\n", ""];
+
+        assert_eq!(
+            cgroups.map(|text| cgroup_task_limit(text, root.path())),
+            [Some(100), Some(20), Some(7), None, None]
+        );
     }
 
     #[test]

@@ -218,6 +218,11 @@ fn server_that_fails_requests_is_withdrawn_although_the_agent_has_no_descriptors
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         register("exits", "TCP", listener.local_addr().unwrap().to_string());
         faults.push(("exits", Box::new(move || drop(listener))));
+        for id in ["statsd", "syslog"] {
+            let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+            register(id, "UDP", socket.local_addr().unwrap().to_string());
+            faults.push((id, Box::new(move || drop(socket))));
+        }
         faults.shuffle(&mut rng);
         let await_passing = |count: usize| {
             host.peer
@@ -235,6 +240,43 @@ fn server_that_fails_requests_is_withdrawn_although_the_agent_has_no_descriptors
                     "{found}"
                 );
             }
+        });
+    }
+}
+
+/// The limit on processes counts those of the whole user, as a container's limit counts those of its application.
+#[test]
+fn script_check_fails_at_once_only_if_others_have_used_up_the_process_limit() {
+    const LIMIT: usize = 80;
+    // The processes end when the test closes the pipe.
+    let leak = format!(
+        "[ -e done ] && exit; : > done; exec 3< pipe; for n in $(seq {LIMIT}); do cat <&3 > /dev/null 2>&1 & done"
+    );
+    for is_leaked_by_check in [true, false] {
+        let host = SickHost::start();
+        mkfifo(&host.place.path("pipe"), Mode::S_IRWXU).unwrap();
+        fs::set_permissions(host.place.path("pipe"), fs::Permissions::from_mode(0o666)).unwrap();
+        let _pipe = File::options().read(true).write(true).open(host.place.path("pipe")).unwrap();
+        if !is_leaked_by_check {
+            assert!(
+                unprivileged("/bin/sh")
+                    .args(["-c", &leak])
+                    .current_dir(host.place.path(""))
+                    .status()
+                    .unwrap()
+                    .success()
+            );
+        }
+        host.register(
+            &json!({ "Name": "web", "Check": { "Args": ["/bin/sh", "-c", leak], "Interval": "1s" } }),
+        );
+        host.agent.get_until("/v1/agent/checks", |checks| checks["service:web"]["Status"] == "passing");
+
+        host.with_limit("nproc", LIMIT, || {
+            let checks =
+                host.agent.get_until("/v1/agent/checks", |checks| checks.to_string().contains("exec: "));
+
+            assert_eq!(checks["service:web"]["Status"] == "passing", is_leaked_by_check, "{checks}");
         });
     }
 }

@@ -143,7 +143,7 @@ async fn run_and_leave(check: &ActiveCheck, context: &Context) -> (Finding, Opti
 /// Repeats a run that a shortage has prevented, and returns its finding if the target is unhealthy. A success is no result,
 /// because the run resolves no names, and a lasting shortage must not go unnoticed.
 async fn find_fault_with_spares(check: &ActiveCheck, context: &Context) -> Option<Finding> {
-    if matches!(check.target, CheckTarget::Script { .. } | CheckTarget::Udp { .. }) {
+    if matches!(check.target, CheckTarget::Script { .. }) {
         return None;
     }
     let _turn = tokio::time::timeout(check.timeout, context.spares.turn.lock()).await.ok()?;

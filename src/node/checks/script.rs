@@ -13,7 +13,6 @@ use super::{CheckFault, Context, Finding, fault};
 use crate::follow::exit::describe_exit;
 use crate::model::{ActiveCheck, CheckStatus, show_duration};
 use crate::node::subprocess::Subprocess;
-use crate::os::shortage::{is_host_out_of_processes, is_shortage};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::process::ExitStatus;
@@ -123,18 +122,27 @@ async fn start(args: &[String], context: &Context) -> Result<(Subprocess, pipe::
     let Some((name, rest)) = args.split_first() else {
         return Err(CheckFault::new("args is empty: expected a program and its arguments"));
     };
-    let failed = |error: io::Error| {
-        context.note_failure(is_shortage(&error) && !is_host_out_of_processes());
-        if error.kind() == io::ErrorKind::NotFound && !name.contains('/') {
-            return CheckFault::new(format!("exec: {name:?}: executable file not found in $PATH"));
-        }
-        CheckFault::new(format!("exec: {name:?}: {}", fault::reason(&error)))
+    let error = match start_with_pipe(name, rest, context).await {
+        Ok(started) => return Ok(started),
+        Err(error) => error,
     };
-    // One pipe for standard output and standard error, to keep their lines in order.
-    let (reader, writer) = io::pipe().map_err(failed)?;
-    let output = pipe::Receiver::from_owned_fd(OwnedFd::from(reader)).map_err(failed)?;
-    let outputs = [writer.try_clone().map_err(failed)?, writer];
-    Ok((Subprocess::start(name, rest, outputs, &context.scripts).await.map_err(failed)?, output))
+    context.note_failure(context.scripts.is_own_shortage(&error).await);
+    if error.kind() == io::ErrorKind::NotFound && !name.contains('/') {
+        return Err(CheckFault::new(format!("exec: {name:?}: executable file not found in $PATH")));
+    }
+    Err(CheckFault::new(format!("exec: {name:?}: {}", fault::reason(&error))))
+}
+
+/// Uses one pipe for standard output and standard error, to keep their lines in order.
+async fn start_with_pipe(
+    name: &str,
+    args: &[String],
+    context: &Context,
+) -> io::Result<(Subprocess, pipe::Receiver)> {
+    let (reader, writer) = io::pipe()?;
+    let output = pipe::Receiver::from_owned_fd(OwnedFd::from(reader))?;
+    let outputs = [writer.try_clone()?, writer];
+    Ok((Subprocess::start(name, args, outputs, &context.scripts).await?, output))
 }
 
 /// Reads until all writers have closed the pipe.

@@ -2,7 +2,7 @@
 //!
 //! A shortage often hits the host's servers too, so a check that could not run is tried again with spare resources. Linux can
 //! disconnect a TCP socket and connect it again, so one socket for each IP version serves all checks in turn. If only ports are
-//! short, a new socket binds to a port that the kernel does not assign.
+//! short, a new socket binds to a port that the kernel does not assign. UDP checks share a socket that an earlier run has left.
 
 use super::net::CheckAddress;
 use socket2::{Domain, Socket, Type};
@@ -11,14 +11,15 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::Range;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, OnceLock, PoisonError};
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 /// Just above Linux's default `ip_local_port_range`.
 const SPARE_PORTS: Range<u16> = 61_000..61_064;
+const STALE_DATAGRAMS_MAX: usize = 1_024;
 const NAMES_MAX: usize = 1_024;
 
 #[derive(Debug, Default)]
@@ -27,6 +28,8 @@ pub(super) struct SpareSockets {
     pub(super) turn: Mutex<()>,
     /// For IPv4 and IPv6.
     sockets: [Arc<Mutex<Option<Socket>>>; 2],
+    /// For each IP version, with and without a loopback address. A UDP socket keeps the source address of its first connection.
+    udp: [[OnceLock<Arc<UdpSocket>>; 2]; 2],
     /// Where each name was last reached, because resolving it needs descriptors too.
     peers: std::sync::Mutex<BTreeMap<String, SocketAddr>>,
 }
@@ -39,6 +42,16 @@ impl SpareSockets {
         {
             *slot = open_socket(peer).ok();
         }
+        self.remember(endpoint, peer);
+    }
+
+    /// The same for UDP, with the socket of a run that has ended.
+    pub(super) fn prepare_udp(&self, endpoint: &CheckAddress, peer: SocketAddr, socket: Arc<UdpSocket>) {
+        self.udp_slot(peer).get_or_init(|| socket);
+        self.remember(endpoint, peer);
+    }
+
+    fn remember(&self, endpoint: &CheckAddress, peer: SocketAddr) {
         if endpoint.host.parse::<IpAddr>().is_err() {
             let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
             if peers.len() >= NAMES_MAX {
@@ -50,10 +63,7 @@ impl SpareSockets {
 
     /// Returns `None` if even the spare resources allow no attempt.
     pub(super) async fn connect(&self, endpoint: &CheckAddress) -> Option<io::Result<CheckStream>> {
-        let peer = match endpoint.host.parse() {
-            Ok(ip) => SocketAddr::new(ip, endpoint.port),
-            Err(_) => *self.peers.lock().ok()?.get(&endpoint.authority())?,
-        };
+        let peer = self.peer_of(endpoint)?;
         let mut stream = if let Ok(socket) = open_socket(peer) {
             let any =
                 if peer.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
@@ -73,6 +83,27 @@ impl SpareSockets {
             Some(error) => Some(Err(error)),
             None => Some(Ok(stream)),
         }
+    }
+
+    /// Connects the spare UDP socket, and discards what earlier runs have left in it.
+    pub(super) async fn connect_udp(&self, endpoint: &CheckAddress) -> Option<(Arc<UdpSocket>, SocketAddr)> {
+        let peer = self.peer_of(endpoint)?;
+        let socket = self.udp_slot(peer).get()?;
+        socket.connect(peer).await.ok()?;
+        socket.take_error().ok()?;
+        (0..STALE_DATAGRAMS_MAX).find(|_| socket.try_recv(&mut [0]).is_err())?;
+        Some((Arc::clone(socket), peer))
+    }
+
+    fn peer_of(&self, endpoint: &CheckAddress) -> Option<SocketAddr> {
+        match endpoint.host.parse() {
+            Ok(ip) => Some(SocketAddr::new(ip, endpoint.port)),
+            Err(_) => self.peers.lock().ok()?.get(&endpoint.authority()).copied(),
+        }
+    }
+
+    fn udp_slot(&self, peer: SocketAddr) -> &OnceLock<Arc<UdpSocket>> {
+        &self.udp[usize::from(peer.is_ipv6())][usize::from(peer.ip().is_loopback())]
     }
 
     fn slot(&self, peer: SocketAddr) -> &Arc<Mutex<Option<Socket>>> {

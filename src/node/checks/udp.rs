@@ -9,6 +9,7 @@ use crate::model::ActiveCheck;
 use crate::os::connect::{is_itself, refused};
 use crate::os::shortage::is_shortage;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UdpSocket;
 
@@ -18,8 +19,12 @@ const REPORT_WITHIN: Duration = Duration::from_secs(1);
 
 /// Sends an empty datagram and waits for an answer, an ICMP error or the timeout.
 pub(super) async fn run(address: &str, check: &ActiveCheck, context: &Context) -> Finding {
-    let mut is_sent = false;
-    let asked = tokio::time::timeout(check.timeout, ask(address, context, &mut is_sent)).await;
+    let mut sent = None;
+    let asked = tokio::time::timeout(check.timeout, ask(address, context, &mut sent)).await;
+    let is_sent = sent.is_some();
+    if let Some((endpoint, peer, socket)) = sent {
+        context.spares.prepare_udp(&endpoint, peer, socket);
+    }
     let passing = || Finding::passing(format!("UDP connect {address}: Success"));
     match asked {
         Ok(Ok(())) => passing(),
@@ -32,30 +37,48 @@ pub(super) async fn run(address: &str, check: &ActiveCheck, context: &Context) -
     }
 }
 
-async fn ask(address: &str, context: &Context, is_sent: &mut bool) -> Result<(), CheckFault> {
-    let found = CheckAddress::parse(address)?.addresses(context).await;
-    let found = found.map_err(|fault| CheckFault::new(format!("dial udp: {fault}")))?;
-    let peer = found[0];
-    let any: SocketAddr =
-        if peer.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
+async fn ask(
+    address: &str,
+    context: &Context,
+    sent: &mut Option<(CheckAddress, SocketAddr, Arc<UdpSocket>)>,
+) -> Result<(), CheckFault> {
+    let endpoint = CheckAddress::parse(address)?;
+    let (socket, peer) = connect(&endpoint, context).await?;
     let failed =
         |what: &str, error: &std::io::Error| CheckFault::at(format_args!("{what} udp {peer}"), error);
-    let socket = UdpSocket::bind(any)
-        .await
-        .inspect_err(|error| context.note_failure(is_shortage(error)))
-        .map_err(|e| failed("dial", &e))?;
-    // Only a connected socket reports a closed port.
-    socket.connect(peer).await.map_err(|e| failed("dial", &e))?;
     // The kernel may have chosen the port of the target, and the socket would answer itself.
     if is_itself(socket.local_addr(), socket.peer_addr()) {
         return Err(failed("read", &refused()));
     }
     socket.send(&[]).await.map_err(|e| failed("write", &e))?;
-    *is_sent = true;
+    *sent = Some((endpoint, peer, Arc::clone(&socket)));
     let mut answer = [0; 1];
     tokio::select! {
         biased;
         read = socket.recv(&mut answer) => read.map(drop).map_err(|e| failed("read", &e)),
         () = tokio::time::sleep(REPORT_WITHIN), if !context.udp_needs_answer => Ok(()),
     }
+}
+
+/// Only a connected socket reports a closed port.
+async fn connect(
+    endpoint: &CheckAddress,
+    context: &Context,
+) -> Result<(Arc<UdpSocket>, SocketAddr), CheckFault> {
+    if context.uses_spares {
+        let spare = context.spares.connect_udp(endpoint).await;
+        context.note_failure(spare.is_none());
+        return spare.ok_or_else(|| CheckFault::new("dial udp: no spare socket"));
+    }
+    let found = endpoint.addresses(context).await;
+    let peer = found.map_err(|fault| CheckFault::new(format!("dial udp: {fault}")))?[0];
+    let any: SocketAddr =
+        if peer.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
+    let failed = |error: std::io::Error| CheckFault::at(format_args!("dial udp {peer}"), &error);
+    let socket = UdpSocket::bind(any)
+        .await
+        .inspect_err(|error| context.note_failure(is_shortage(error)))
+        .map_err(failed)?;
+    socket.connect(peer).await.map_err(failed)?;
+    Ok((Arc::new(socket), peer))
 }

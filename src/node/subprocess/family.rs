@@ -168,6 +168,14 @@ fn members(marks: &[String], runs: &BTreeMap<Pid, ProcessMark>, killed: &BTreeSe
     found.into_iter().filter(|process| !killed.contains(process)).collect()
 }
 
+/// The processes of all runs, including those that finished runs have left behind.
+pub(super) fn all_marked() -> impl Iterator<Item = Pid> {
+    let prefix = format!("{VARIABLE}={}-", getpid());
+    os::processes().map(|process| process.id).filter(move |process| {
+        os::environment(*process).split(|b| *b == 0).any(|pair| pair.starts_with(prefix.as_bytes()))
+    })
+}
+
 fn is_marked(process: Pid, marks: &[String]) -> bool {
     os::environment(process).split(|b| *b == 0).any(|pair| marks.iter().any(|mark| mark.as_bytes() == pair))
 }

@@ -148,6 +148,17 @@ impl Subprocesses {
         }
     }
 
+    /// Whether a start has failed for lack of something that the host's servers still have.
+    pub(super) async fn is_own_shortage(&self, error: &io::Error) -> bool {
+        if error.kind() != io::ErrorKind::WouldBlock {
+            return os::shortage::is_shortage(error);
+        }
+        // This reads about every process, so it runs in one thread at a time.
+        let turn = self.starts.acquire("/proc").await;
+        let fills = move || (os::shortage::fills_task_limit(family::all_marked()), turn).0;
+        tokio::task::spawn_blocking(fills).await.unwrap_or(false)
+    }
+
     /// Registers a program that has just started. Returns false if it must be killed because the agent is
     /// ending.
     fn enter(&self, group: Pid, mark: &ProcessMark) -> bool {
