@@ -24,7 +24,7 @@ pub(super) struct Servers {
     dns_options: Options,
     dns_metrics: Arc<Metrics>,
     /// Dropped last, even if the loop panics: this agent owns the socket file until then.
-    _socket_file: Option<SocketFile>,
+    socket_file: Option<SocketFile>,
 }
 
 impl Servers {
@@ -45,7 +45,7 @@ impl Servers {
             dns: None,
             dns_options: config.dns().options().clone(),
             dns_metrics,
-            _socket_file: listeners.socket_file,
+            socket_file: listeners.socket_file,
         };
         listeners.sockets.into_iter().try_for_each(|(kind, socket)| servers.serve(kind, socket))?;
         Ok(servers)
@@ -84,6 +84,9 @@ impl Servers {
 
     /// Stops accepting requests, and gives running ones a moment to complete.
     pub(super) async fn stop(&self) {
+        if let Some(file) = &self.socket_file {
+            file.announce_stop();
+        }
         tokio::join!(self.http.stop(), futures_util::future::join_all(self.dns.iter().map(DnsServer::stop)));
     }
 }

@@ -9,7 +9,7 @@ use crate::edge::disk::NO_WAITING;
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::fs::{DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
@@ -23,13 +23,23 @@ pub(super) struct SocketFile {
     inode: u64,
     /// The service manager keeps the socket open, so the file stays.
     is_stored: bool,
-    _lock: File,
+    lock: File,
 }
 
 impl SocketFile {
     /// Leaves the file in place at the end, because the service manager passes its socket to the next run.
     pub(super) fn keep(&mut self) {
         self.is_stored = true;
+    }
+
+    /// Tells clients that the agent stops on request, and so may be restarting. They take the time from the lock file, once that
+    /// is not empty. After a crash they find no recent time, and fail at once.
+    pub(super) fn announce_stop(&self) {
+        if !self.is_stored
+            && let Err(error) = self.lock.write_all_at(b"\n", 0)
+        {
+            tracing::warn!(socket = %self.path.display(), %error, "cannot tell clients to wait for a restart");
+        }
     }
 }
 
@@ -71,13 +81,8 @@ pub(super) fn claim(
     permit(path, mode, group)?;
     let made = std::fs::symlink_metadata(path).map_err(fault("inspect", path))?;
     socket.listen(BACKLOG).and_then(|()| socket.set_nonblocking(true)).map_err(fault("listen at", path))?;
-    let file = SocketFile {
-        path: path.to_owned(),
-        device: made.dev(),
-        inode: made.ino(),
-        is_stored: false,
-        _lock: lock,
-    };
+    let file =
+        SocketFile { path: path.to_owned(), device: made.dev(), inode: made.ino(), is_stored: false, lock };
     Ok((socket.into(), file))
 }
 

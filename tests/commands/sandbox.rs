@@ -94,6 +94,20 @@ async fn closing_a_registration_reports_that_the_agent_is_gone() {
 }
 
 #[tokio::test]
+async fn client_waits_for_an_agent_that_was_stopped() {
+    let sandbox = start("1").await;
+    let (host, stopped_at) = (&sandbox.hosts()[0], std::time::Instant::now());
+    let client = host.client();
+    client.stop().await.unwrap();
+    crate::support::poll(PATIENCE, || (!host.socket.exists()).then_some(())).expect("the agent stops");
+
+    let members = client.members().await;
+
+    assert!(matches!(members, Err(Error::NoAgent { .. })), "{members:?}");
+    assert!(stopped_at.elapsed().as_secs() >= 1);
+}
+
+#[tokio::test]
 async fn control_api_needs_its_secret() {
     let sandbox = start("1").await;
     let description = std::fs::read(sandbox.hosts()[0].socket.with_file_name("sandbox.json")).unwrap();

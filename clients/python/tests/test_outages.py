@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
+import signal
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from conftest import until
+from conftest import RealAgent, until
 
 import shoal
 from shoal.sandbox import Host, Sandbox
@@ -24,16 +26,40 @@ def test_no_lookup_fails_during_restarts(host: Host, monkeypatch: pytest.MonkeyP
             assert host.client.resolve("web") == [("10.0.0.7", 80)]
 
 
-def test_only_the_first_call_of_a_long_outage_waits(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
-    host.client.resolve("web")
-    host.kill_agent()
+@pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGUSR2])
+def test_only_the_first_call_of_a_long_outage_waits(
+    agent: RealAgent, monkeypatch: pytest.MonkeyPatch, stop: signal.Signals
+) -> None:
+    known = shoal.Client()
+    known.resolve("web")
+    stopped_at = time.monotonic()
+    agent.signal(stop)
+    until(lambda: not agent.socket.exists())
     with pytest.raises(shoal.NoAgentError):
-        host.client.resolve("web")
+        known.resolve("web")
+    assert time.monotonic() - stopped_at > 1
     with monkeypatch.context() as patch:
         patch.delattr("time.sleep")
-        for client in (host.client, shoal.Client(host.socket)):
+        for client in (known, shoal.Client()):
             with pytest.raises(shoal.NoAgentError):
                 client.resolve("web")
+
+
+def test_no_call_waits_after_a_crash(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    host.client.resolve("web")
+    host.kill_agent()
+    with monkeypatch.context() as patch:
+        patch.delattr("time.sleep")
+        with pytest.raises(shoal.NoAgentError):
+            host.client.resolve("web")
+
+
+def test_close_logs_that_the_agent_has_stopped(agent: RealAgent, caplog: pytest.LogCaptureFixture) -> None:
+    with shoal.Client().register("web", ttl=600):
+        agent.signal(signal.SIGUSR2)
+        until(lambda: not agent.socket.exists())
+    until(lambda: "cannot deregister web" in caplog.text)
+    assert "no agent at" in caplog.text
 
 
 def test_list_raises_until_the_agent_has_answered(host: Host) -> None:

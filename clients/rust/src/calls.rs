@@ -66,7 +66,7 @@ fn port_parameter(port: Option<&str>) -> String {
 /// A client of one agent. Cloning is cheap, and clones share a connection.
 ///
 /// Creating a client does no I/O: the first call connects, and a later call reconnects if the connection
-/// broke. Once the agent has answered, calls wait up to 2 s for each of its restarts.
+/// broke. Once the agent has answered on its socket, calls wait up to 2 s for an orderly restart.
 /// Calls need a Tokio runtime with I/O and time enabled.
 ///
 /// ```no_run

@@ -4,9 +4,8 @@ use super::Address;
 use super::socket::SYSTEM_SOCKET;
 use super::trust::Trust;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Shorter than the limit of `KeepAlive::close`, so that it reports a missing agent instead of a timeout.
 const OUTAGE_MAX: Duration = Duration::from_millis(1_800);
@@ -17,7 +16,6 @@ const LOOKUPS: [&str; 4] = ["/v1/health/", "/v1/catalog/service", "/v1/shoal/mem
 pub(super) struct AgentRoute {
     /// The first address that has answered.
     answered: OnceLock<Address>,
-    outage_ends: Mutex<Option<Instant>>,
 }
 
 impl AgentRoute {
@@ -42,25 +40,50 @@ impl AgentRoute {
     }
 
     pub(super) fn note_answer(&self, address: &Address) {
-        if self.answered.get_or_init(|| address.clone()) == address {
-            *self.outage_ends() = None;
-        }
+        self.answered.get_or_init(|| address.clone());
     }
 
-    /// Whether the agent may just be restarting. All calls share one deadline, so a long outage fails fast.
+    /// Whether the agent may just be restarting. After a crash or in a long outage, the caller's fallback must not have to wait.
     pub(super) fn may_retry(&self, address: &Address) -> bool {
-        let now = Instant::now();
-        self.answered.get() == Some(address) && now < *self.outage_ends().get_or_insert(now + OUTAGE_MAX)
+        let Address::Unix(socket) = address else { return false };
+        self.answered.get() == Some(address) && stopped_for(socket).is_some_and(|time| time < OUTAGE_MAX)
     }
+}
 
-    fn outage_ends(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.outage_ends.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+/// An agent writes to its socket's lock file when it stops on request.
+fn stopped_for(socket: &Path) -> Option<Duration> {
+    // `canonicalize` fails while the socket is gone.
+    let socket =
+        socket.read_link().map_or_else(|_| socket.to_owned(), |target| socket.with_file_name(target));
+    let mut lock = socket.into_os_string();
+    lock.push(".lock");
+    std::fs::metadata(lock).ok().filter(|file| file.len() > 0)?.modified().ok()?.elapsed().ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn waits_only_just_after_an_orderly_stop() {
+        let dir = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("agent.sock", dir.path().join("link")).unwrap();
+        let lock = std::fs::File::create(dir.path().join("agent.sock.lock")).unwrap();
+        let (now, hour) = (std::time::SystemTime::now, Duration::from_secs(3_600));
+        for name in ["agent.sock", "link"] {
+            let (route, address) = (AgentRoute::default(), Address::Unix(dir.path().join(name)));
+            route.note_answer(&address);
+            for (length, written, waits) in [
+                (1, now(), true),
+                (0, now(), false),
+                (1, now() - OUTAGE_MAX, false),
+                (1, now() + hour, false),
+            ] {
+                lock.set_len(length).and_then(|()| lock.set_modified(written)).unwrap();
+                assert_eq!(route.may_retry(&address), waits, "{name}: {length} bytes at {written:?}");
+            }
+        }
+    }
 
     #[test]
     fn lookups_fall_back_only_until_a_socket_has_answered() {

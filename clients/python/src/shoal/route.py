@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import time
+from pathlib import Path
 
 from shoal.address import SYSTEM_SOCKET, AgentAddress
 
@@ -17,7 +18,6 @@ class Route:
     def __init__(self, own: AgentAddress) -> None:
         self._own = own
         self._answered: AgentAddress | None = None
-        self._outage_ends: float | None = None
 
     def address(self, *, is_lookup: bool) -> AgentAddress:
         """Return where a request goes. Only lookups fall back, so that nothing registers in a cluster by accident."""
@@ -33,13 +33,14 @@ class Route:
     def note_answer(self, address: AgentAddress) -> None:
         """Keep to the first socket that answers."""
         self._answered = self._answered or address
-        if address == self._answered:
-            self._outage_ends = None
 
     def may_retry(self, address: AgentAddress) -> bool:
-        """Return whether the agent may just be restarting. Calls share one deadline, so a long outage fails fast."""
+        """Return whether the agent may just be restarting. After a crash, the caller's fallback must not wait."""
         if address != self._answered:
             return False
-        now = time.monotonic()
-        self._outage_ends = ends = self._outage_ends or now + _OUTAGE_SECONDS_MAX
-        return now < ends
+        try:
+            # An agent writes to this file when it stops on request.
+            lock = Path(os.path.realpath(address.text.removeprefix("unix:")) + ".lock").stat()
+        except OSError:
+            return False
+        return lock.st_size > 0 and 0 <= time.time() - lock.st_mtime < _OUTAGE_SECONDS_MAX
