@@ -166,6 +166,7 @@ impl TestAgent {
     /// Removes the socket and ends every connection, like an agent that ends.
     pub(crate) fn stop(&self) {
         let Some(server) = self.server.lock().expect("not poisoned").take() else { return };
+        std::fs::write(format!("{}.lock", self.socket().display()), "\n").expect("dates the stop");
         std::fs::remove_file(self.socket()).expect("the agent listens there");
         // The caller may be inside another runtime, where waiting for a future is not allowed.
         let (stopped, wait) = std::sync::mpsc::channel();

@@ -462,7 +462,9 @@ impl Client {
     // ---- helpers
 
     async fn is_gone(&self) -> bool {
-        matches!(self.agent_self().await, Err(Error::NoAgent { .. }))
+        // A new connection does not wait for a supervisor to start the agent again.
+        let fresh = Self { transport: Arc::new(self.transport.with_purpose(None)), cluster: None };
+        matches!(fresh.agent_self().await, Err(Error::NoAgent { .. }))
     }
 
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
