@@ -1,8 +1,9 @@
 //! Decides when this agent checks the ports of a member, and what it publishes.
 //!
-//! A check uses only ports that the member has registered. Its address must be one at which the member itself has answered this
-//! agent, or the deputy that first reached the host. Who has such proof is unknown, so candidates step in by rank with growing
-//! delays until three vouch. Probers and accusers do not wait, so there can be more, of which the best three stay.
+//! A check uses only the member's registered ports, or its gossip port for a [`PowerCheck`]. The address must be one at which the
+//! member itself has answered this agent, or the deputy that first reached the host. Who has such proof is unknown, so candidates
+//! step in by rank with growing delays until three vouch. Probers and accusers do not wait, so there can be more, of which the best
+//! three stay.
 
 use super::Availability;
 use super::power_check::PowerCheck;
