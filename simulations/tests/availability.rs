@@ -24,8 +24,14 @@ struct Site {
 
 impl Site {
     fn new(name: &str, seed: u64) -> Self {
+        Self::with_icmp(name, seed, None)
+    }
+
+    /// With `None`, the seed decides whether ICMP errors arrive.
+    fn with_icmp(name: &str, seed: u64, has_icmp: Option<bool>) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let conditions = Conditions { unreachable_reports: rng.random(), ..Conditions::default() };
+        let unreachable_reports = has_icmp.unwrap_or(rng.random());
+        let conditions = Conditions { unreachable_reports, ..Conditions::default() };
         let mut world = World::new(&format!("availability::{name}"), seed, conditions);
         let count = *[5, 8, 25].choose(&mut rng).expect("there are sizes");
         let mut readers = add(&mut world, cluster(count, &Config::default()), 1);
@@ -211,6 +217,37 @@ fn unreachable_host_comes_back_only_if_its_server_kept_running() {
 
         site.disturb_a_reader(is_same_machine);
         site.assert_stays(is_same_machine, 10..11);
+    });
+}
+
+/// Connections to a full queue time out like those to a dead host, and a restart refuses them like a new machine.
+#[test]
+fn server_with_a_full_queue_comes_back_unless_its_host_was_replaced() {
+    each_seed(60, |seed| {
+        let mut site = Site::with_icmp("server_with_a_full_queue", seed, Some(true));
+        site.world.crash(site.owner);
+        site.assert_stays(true, 4..20);
+        site.world.freeze_program_at(site.owner, PORT, true);
+        site.world.fill_queue_at(site.owner, PORT);
+        site.time_to_withdraw();
+        site.assert_stays(false, 1..120);
+
+        let is_replaced = seed.is_multiple_of(3);
+        if is_replaced {
+            site.world.partition(&[&[site.owner]]);
+            site.assert_stays(false, 15..40);
+            site.world.heal();
+        }
+        if is_replaced || site.rng.random() {
+            site.world.end_programs(site.owner, None);
+            site.assert_stays(false, 1..8);
+            site.world.start_programs(site.owner, None);
+        } else {
+            site.world.freeze_program_at(site.owner, PORT, false);
+        }
+
+        site.world.run_for(secs(11));
+        site.assert_stays(!is_replaced, 10..11);
     });
 }
 

@@ -21,6 +21,8 @@ pub(crate) struct Programs {
     failing: BTreeSet<u16>,
     /// Ports whose programs hang. The kernel still accepts their connections.
     frozen: BTreeSet<u16>,
+    /// The frozen programs whose queue of connections is full.
+    full_queues: BTreeSet<u16>,
 }
 
 impl Programs {
@@ -42,7 +44,7 @@ impl Programs {
     }
 
     pub(crate) fn end(&mut self, port: u16, now: Instant) {
-        self.frozen.remove(&port);
+        self.set_frozen(port, false);
         self.ended.entry(port).or_insert(now);
     }
 
@@ -78,7 +80,18 @@ impl Programs {
             self.frozen.insert(port);
         } else {
             self.frozen.remove(&port);
+            self.full_queues.remove(&port);
         }
+    }
+
+    pub(crate) fn fill_queue(&mut self, port: u16) {
+        if self.is_frozen(port) {
+            self.full_queues.insert(port);
+        }
+    }
+
+    pub(crate) fn has_full_queue(&self, port: u16) -> bool {
+        self.full_queues.contains(&port)
     }
 
     pub(crate) fn is_frozen(&self, port: u16) -> bool {

@@ -62,6 +62,7 @@ impl World {
             match reach {
                 Reach::Dead | Reach::Cut => {}
                 Reach::Refused => signs.push((after, port, PortSign::Refused)),
+                Reach::Frozen if self.node(to).programs.has_full_queue(port) => {}
                 Reach::Frozen => {
                     signs.push((after, port, PortSign::Accepted));
                     let wait = (addr, now + after + PortCheck::WAIT_MAX);

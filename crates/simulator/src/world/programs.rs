@@ -120,6 +120,12 @@ impl World {
         self.node_mut(host).programs.set_frozen(port, is_frozen);
     }
 
+    /// Fills a frozen program's queue of connections, so that port checks time out until it thaws or ends.
+    #[doc(hidden)]
+    pub fn fill_queue_at(&mut self, host: HostId, port: u16) {
+        self.node_mut(host).programs.fill_queue(port);
+    }
+
     /// Makes programs report that they fail, although they serve; or ends that.
     pub fn fail_checks(&mut self, host: HostId, service: Option<&str>, failing: bool) {
         for port in self.ports(host, service) {

@@ -219,7 +219,7 @@ impl MemberList {
             self.headcount.handle_heard(key);
         }
         let members = self.swim.peers().at(addr).map(|(key, _)| key);
-        self.changed.extend(members.filter(|key| self.port_checks.handle_refusal(*key)));
+        self.changed.extend(members.filter(|key| self.port_checks.handle_refusal(*key, cx.now)));
         self.swim.handle_unreachable(addr, cx.now);
     }
 

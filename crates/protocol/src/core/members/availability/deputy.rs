@@ -177,8 +177,7 @@ impl Deputy {
         {
             self.run = Some(PortRun::new(purpose, member.known, limits.yields_until, now));
         }
-        self.continue_run(member, reports, &mut limits.queue, cx);
-        false
+        self.continue_run(member, reports, &mut limits.queue, cx)
     }
 
     fn read_targets(&mut self, member: &CheckedMember<'_>, cx: &Cx) {
@@ -207,18 +206,19 @@ impl Deputy {
         self.watch.as_mut().is_some_and(|watch| watch.review(&self.targets, &mut limits.queue, cx))
     }
 
+    /// Returns whether to ping the member.
     fn continue_run(
         &mut self,
         member: &CheckedMember<'_>,
         reports: &mut PortReports,
         queue: &mut CheckQueue,
         cx: &mut Cx,
-    ) {
-        let Some(run) = &mut self.run else { return };
+    ) -> bool {
+        let Some(run) = &mut self.run else { return false };
         let now = cx.now;
         run.expire_waits(cx);
         if has_ranked(run) {
-            return;
+            return false;
         }
         if run.has_seen_life && member.state != OwnerVouch::Answers {
             reports.reached_at = Some(member.known.addr.ip());
@@ -238,11 +238,12 @@ impl Deputy {
         } else {
             connect_within(&cx.config)
         };
-        run.continue_check(patience, !member.shown.is_live(), reports, cx);
+        let pings = run.continue_check(patience, !member.shown.is_live(), reports, cx);
         run.outage.take_if(|_| !reports.is_reached() || run.purpose == RunPurpose::Rank);
         if let Some(outage) = &mut run.outage {
             outage.knock_if_due(&run.member, queue, cx);
         }
+        pings
     }
 
     /// The run to begin now, if any.

@@ -2,6 +2,9 @@
 //!
 //! After an outage, the server accepts the first connection that gets through. A new machine has its network before its servers,
 //! so it refuses that connection. It may do so for only a second, so deputies *knock* at one port between their checks.
+//!
+//! Connections also time out while a frozen server's queue is full, and its restart refuses them too. A deputy therefore pings the
+//! crashed agent's port first. An ICMP error shows that the host runs, so no outage begins.
 
 use super::run::CheckQueue;
 use crate::core::context::Cx;
@@ -11,7 +14,7 @@ use std::time::Duration;
 
 const KNOCK_EVERY: Duration = Duration::from_millis(500);
 
-/// A reached host has neither accepted nor refused the connections of a check.
+/// A reached host has responded neither to the connections of a check nor to a ping.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HostOutage {
     /// The port at which a refusal gives a new machine away.

@@ -316,8 +316,11 @@ impl PortChecks {
     }
 
     /// The member's host has responded with an ICMP error. Returns whether a restart watch waited for that.
-    pub(crate) fn handle_refusal(&mut self, key: NodeKey) -> bool {
+    pub(crate) fn handle_refusal(&mut self, key: NodeKey, now: Instant) -> bool {
         let Some(MemberPorts { deputy, .. }) = self.members.get_mut(&key) else { return false };
+        if let Some(run) = &mut deputy.run {
+            run.handle_icmp(now);
+        }
         deputy.watch.as_mut().is_some_and(|watch| watch.handle_icmp(&deputy.targets))
     }
 

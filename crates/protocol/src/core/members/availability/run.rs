@@ -288,22 +288,24 @@ impl PortRun {
         self.follow_breaks(reports, now);
     }
 
-    /// Makes the attempt that is due, or ends the check.
+    /// Makes the attempt that is due, or ends the check. Returns whether to ping the member, to rule out a [`HostOutage`].
     pub(super) fn continue_check(
         &mut self,
         patience: Duration,
         has_failed: bool,
         reports: &PortReports,
         cx: &mut Cx,
-    ) {
-        let Some(check) = self.check.as_mut().filter(|_| self.due <= cx.now) else { return };
+    ) -> bool {
+        let Some(check) = self.check.as_mut().filter(|_| self.due <= cx.now) else { return false };
+        let is_silent = self.responded_at <= check.began;
         // The result of an attempt may be waiting to be read after a stall.
         if check.attempts < ATTEMPTS + u32::from(cx.config.is_stall(cx.now.since(self.due))) {
             check.attempts += 1;
             self.due = cx.now + patience;
             let (node, addr) = (self.member.key, self.member.addr.ip());
             let ports = check.unanswered.iter().copied().collect();
-            return cx.out.emit(Event::PortCheckDue(PortCheck { node, number: check.number, addr, ports }));
+            cx.out.emit(Event::PortCheckDue(PortCheck { node, number: check.number, addr, ports }));
+            return is_silent && check.attempts > 1 && reports.is_reached() && self.outage.is_none();
         }
         for port in std::mem::take(&mut check.unanswered) {
             if check.skipped.contains(&port) {
@@ -328,7 +330,7 @@ impl PortRun {
             };
             self.round = self.round.max(round);
         }
-        let is_unanswered = check.skipped.is_empty() && self.responded_at <= check.began;
+        let is_unanswered = is_silent && check.skipped.is_empty();
         self.note_result(reports);
         if is_unanswered && cx.now.since(self.responded_at) >= LOST_AFTER {
             self.lose_host();
@@ -338,6 +340,14 @@ impl PortRun {
         }
         // With a long `probe_timeout`, the attempts can outlast the period.
         self.due = self.due.max(cx.now + CHECK_GAP);
+        false
+    }
+
+    /// The host has responded to a ping with an ICMP error. After an outage has begun, that may be a new machine.
+    pub(super) fn handle_icmp(&mut self, now: Instant) {
+        if self.outage.is_none() {
+            self.responded_at = now;
+        }
     }
 
     /// Handles results of the check `number`. Returns whether they show that a server runs.
