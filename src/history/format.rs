@@ -174,6 +174,17 @@ pub(super) fn records(mut segment: &[u8]) -> impl Iterator<Item = Option<RawReco
     })
 }
 
+/// Whether the segment is valid up to a last block that is cut short. A kill can interrupt the write of a block.
+pub(super) fn ends_mid_block(mut segment: &[u8]) -> bool {
+    while let Some((_, rest)) = split_block(segment) {
+        segment = rest;
+    }
+    match segment.strip_prefix(&MAGIC).and_then(<[u8]>::first_chunk) {
+        Some(length) => segment.len().saturating_sub(BLOCK_HEAD_BYTES) < u32::from_le_bytes(*length) as usize,
+        None => !segment.is_empty() && (segment.starts_with(&MAGIC) || MAGIC.starts_with(segment)),
+    }
+}
+
 /// The records of the block at the start, and what follows it.
 fn split_block(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.strip_prefix(&MAGIC)?.split_first_chunk::<4>()?;

@@ -4,7 +4,7 @@
 //! because a host that boots with its clock in 1970 writes segments that are out of order.
 
 use super::event::{GapReason, HistoryEvent};
-use super::format::{NameMask, RawRecord, RecordKind, SegmentHead, records};
+use super::format::{NameMask, RawRecord, RecordKind, SegmentHead, ends_mid_block, records};
 use super::state::{HealthRecord, InstanceKey, InstanceState};
 use super::store::SegmentList;
 use crate::model::ServiceHealth;
@@ -72,6 +72,8 @@ struct SegmentOutline {
     times: Option<(u64, u64)>,
     is_complete: bool,
     ends_in_damage: bool,
+    /// That damage is an unfinished write.
+    is_torn: bool,
     /// Damage between two records.
     holes: Vec<HistoryEvent>,
 }
@@ -101,6 +103,7 @@ impl SegmentOutline {
                 outline.is_run_start = record.decode::<SegmentHead>().map(|head| head.is_run_start);
             }
         }
+        outline.is_torn = outline.ends_in_damage && !outline.is_complete && ends_mid_block(bytes);
         outline
     }
 
@@ -119,13 +122,13 @@ impl SegmentOutline {
             return (!is_current || self.ends_in_damage)
                 .then(|| HistoryEvent::gap(GapReason::Damaged, last, None));
         };
-        let reason =
-            match later.is_run_start.filter(|_| later.number == self.number + 1 && !self.ends_in_damage) {
-                Some(false) if self.is_complete => return None,
-                Some(true) if self.is_complete => GapReason::Down,
-                Some(true) => GapReason::Crashed,
-                Some(false) | None => GapReason::Damaged,
-            };
+        let is_intact = !self.ends_in_damage || self.is_torn;
+        let reason = match later.is_run_start.filter(|_| later.number == self.number + 1 && is_intact) {
+            Some(false) if self.is_complete => return None,
+            Some(true) if self.is_complete => GapReason::Down,
+            Some(true) => GapReason::Crashed,
+            Some(false) | None => GapReason::Damaged,
+        };
         Some(HistoryEvent::gap(reason, last, later.times.map(|(first, _)| first)))
     }
 }

@@ -62,6 +62,26 @@ fn damaged_file_costs_only_its_own_events_and_shows_as_a_gap() {
 }
 
 #[test]
+fn write_that_was_cut_short_shows_as_a_crash_and_a_changed_byte_as_damage() {
+    for seed in shoal_testkit::seeds(0..200) {
+        let (mut rng, (bench, _)) = (SmallRng::seed_from_u64(seed), three_runs());
+        let file = &bench.files()[1];
+        let mut bytes = fs::read(file).expect("exists");
+        let expected = if seed % 2 == 0 {
+            bytes.truncate(rng.random_range(bytes.len() / 2..bytes.len()));
+            "crashed"
+        } else {
+            *bytes.last_mut().expect("is not empty") ^= 1 << rng.random_range(0..8);
+            "damaged"
+        };
+        fs::write(file, bytes).expect("is writable");
+
+        let reasons: Vec<_> = bench.gaps().into_iter().map(|(reason, ..)| reason).collect();
+        assert_eq!(reasons, ["down", expected, "down"], "seed {seed}");
+    }
+}
+
+#[test]
 fn history_continues_after_its_directory_was_removed() {
     let (mut bench, times) = three_runs();
     fs::remove_dir_all(bench.files()[0].parent().expect("has one")).expect("is removed");
