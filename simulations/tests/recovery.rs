@@ -70,6 +70,10 @@ fn time_to_drain(world: &mut World, host: HostId) -> Duration {
 
 fn time_to_fail(world: &mut World, host: HostId) -> Duration {
     world.power_off(host);
+    time_until_failed(world, host)
+}
+
+fn time_until_failed(world: &mut World, host: HostId) -> Duration {
     time_until(world, |world| {
         world.hosts().all(|by| by == host || world.status(by, host) == Some(MemberStatus::Failed))
     })
@@ -204,6 +208,43 @@ fn agents_that_are_always_late_find_a_dead_host() {
 
         assert!(took <= secs(12), "{took:?}\nreplay: {}", world.replay());
         assert_eq!(world.metrics().verdicts, []);
+    });
+}
+
+/// Its ports stay open, so it gets all the extra time that starved agents give a suspect.
+#[test]
+fn agents_that_are_always_late_find_a_frozen_host() {
+    each_seed(20, |seed| {
+        let (mut world, hosts) = calm("agents_that_are_always_late_find_a_frozen", seed, 50);
+        hosts.iter().for_each(|host| world.starve(*host, 0.1, ms(10)));
+        world.run_for(secs(15));
+        let frozen = hosts[seed as usize % hosts.len()];
+
+        world.pause(frozen);
+        let took = time_until_failed(&mut world, frozen);
+
+        println!("failed in {took:?}");
+        assert!(took <= secs(12), "{took:?}\nreplay: {}", world.replay());
+    });
+}
+
+/// As in `benches/overload`, each agent waits about a second for the CPU, so refutations trail accusations by seconds.
+#[test]
+fn agents_that_stall_for_seconds_mark_no_live_host_as_failed_under_loss() {
+    most_seeds(75, 4, |seed| {
+        let (mut world, hosts) = calm("agents_that_stall_for_seconds", seed, 100);
+        hosts.iter().for_each(|host| world.starve(*host, 0.01, ms(10)));
+        world.run_for(secs(15));
+
+        world.set_conditions(Conditions { loss: 0.3, ..Conditions::default() });
+        world.run_for(secs(20));
+        world.set_conditions(Conditions::default());
+        world.run_for(secs(20));
+
+        let wrong = world.metrics().verdicts.len();
+        println!("{wrong} wrong verdicts");
+        assert!(wrong <= 5, "{wrong} wrong verdicts\nreplay: {}", world.replay());
+        wrong == 0
     });
 }
 

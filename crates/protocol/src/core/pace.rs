@@ -7,7 +7,7 @@
 //!
 //! Everything that falls due meanwhile goes out together, so a refutation never waits longer than an accusation. The wait is
 //! bounded, so agents that are always slow still find a dead host, which they would not if late agents never accused.
-//! A refutation can be held back at every hop, so such an agent also doubles the time that it gives suspects.
+//! A refutation can be held back at every hop, so such an agent also gives suspects more time, depending on its lag.
 
 use crate::core::config::Config;
 use crate::core::context::Cx;
@@ -61,7 +61,8 @@ impl Pace {
     }
 
     pub(crate) fn is_starved(&self, now: Instant) -> bool {
-        now < self.starved_until
+        // A stall can outlast `starved_until`.
+        now < self.starved_until || self.lag() >= STARVED_LAG
     }
 
     /// Whether the agent is too far behind with its socket to serve the catalog to a peer.
@@ -75,7 +76,7 @@ impl Pace {
     }
 
     /// The time that recent timeouts have lost. The longest delay is excluded, because one pause is no shortage.
-    fn lag(&self) -> Duration {
+    pub(crate) fn lag(&self) -> Duration {
         let longest = self.lateness.iter().max().copied().unwrap_or_default();
         self.lateness.iter().sum::<Duration>() - longest
     }
@@ -114,6 +115,21 @@ mod tests {
     fn wait_grows_with_lateness_and_datagrams_up_to_a_probe_interval() {
         assert_eq!([0, 1, 3, 500].map(|datagrams| wait_after(&[25, 35, 45], datagrams)), [0, 50, 150, 1_000]);
         assert_eq!(wait_after(&[60_000; 20], 1), 166);
+    }
+
+    #[test]
+    fn agent_stays_starved_through_a_long_stall_until_its_timeouts_are_punctual() {
+        let (mut pace, config) = (Pace::default(), Config::default());
+        for _ in 0..2 {
+            pace.note_timeout(Duration::from_millis(300), 1, &config, Instant::START);
+        }
+        let after_stall = Instant::START + STARVED_FOR * 2;
+        assert!(pace.is_starved(after_stall));
+
+        for _ in 0..SAMPLES {
+            pace.note_timeout(Duration::ZERO, 1, &config, after_stall);
+        }
+        assert!(!pace.is_starved(after_stall + STARVED_FOR));
     }
 
     #[test]

@@ -418,7 +418,7 @@ impl MemberList {
 
     /// A timeout is handled this `late`. That time counts against no other member.
     pub(crate) fn handle_lateness(&mut self, late: Duration, cx: &Cx) {
-        self.swim.is_starved = cx.pace.is_starved(cx.now);
+        self.swim.starved_lag = cx.pace.is_starved(cx.now).then(|| cx.pace.lag());
         if late > TIMER_SLACK {
             self.swim.postpone(late, cx.now);
         }

@@ -122,8 +122,8 @@ pub(crate) struct Swim {
     incarnation: Incarnation,
     /// Epochs of higher generations are ignored.
     pub(crate) generation_max: Generation,
-    /// This agent is [short of CPU time](crate::core::pace).
-    pub(crate) is_starved: bool,
+    /// This agent's lag, while it is [short of CPU time](crate::core::pace).
+    pub(crate) starved_lag: Option<Duration>,
     addr: SocketAddr,
     probing: Probing,
     suspicions: Suspicions,
@@ -165,7 +165,7 @@ impl Swim {
             isolation: Isolation::new(now),
             sender_addrs: SenderAddrs::default(),
             renewals: Renewals::new(now),
-            is_starved: false,
+            starved_lag: None,
             following: false,
             watchdog_at,
             output: VecDeque::new(),

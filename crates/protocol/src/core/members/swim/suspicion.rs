@@ -47,6 +47,12 @@ impl Patience {
         let share = f64::from(confirmed + 1).ln() / f64::from(self.confirmations + 1).ln();
         self.max.saturating_sub((self.max - self.min).mul_f64(share)).max(self.min)
     }
+
+    /// What a starved agent adds once the timeout has expired. Its peers may lag as much as it does, which delays both the
+    /// accusation and the refutation. The lag is capped, so that a verdict always comes.
+    fn extra_if_starved(self, lag: Duration) -> Duration {
+        self.min + lag.min(self.min) * 2
+    }
 }
 
 /// One member under suspicion.
@@ -67,6 +73,8 @@ pub(super) struct Suspicion {
     pub(super) cost: u32,
     /// When its timeout first expired, if it waits to be announced together with others.
     up_since: Option<Instant>,
+    /// Its age when it first expired with enough accusers. A late accusation makes that longer than its timeout.
+    expired_after: Option<Duration>,
     /// The suspect has published a longer `suspicion_min` than this agent's.
     asks_for_time: bool,
     /// None of its service ports accepts connections, which a shortage of CPU time would not cause.
@@ -177,6 +185,7 @@ impl Suspicions {
             refused: 0,
             cost: 0,
             up_since: None,
+            expired_after: None,
             has_only_closed_ports: false,
             asks_for_time: false,
             missed_verdict_s: None,
@@ -471,10 +480,10 @@ impl Swim {
         true
     }
 
-    /// Extends the timeout by this agent's health score, up to one basic suspicion timeout. A starved agent waits for at least
-    /// twice the shortest timeout, unless closed ports or the verdicts of others confirm the suspicion.
+    /// Extends the timeout by this agent's health score, up to one basic suspicion timeout. A starved agent also waits for a
+    /// refutation that is still on its way, unless closed ports or the verdicts of others confirm the suspicion.
     fn doubts_itself(&mut self, key: NodeKey, now: Instant) -> bool {
-        let Some(s) = self.suspicions.get(key) else { return false };
+        let Some(s) = self.suspicions.get_mut(key) else { return false };
         let unit = self.config.suspicion_timeout(self.peers.live().len() + 1);
         let wait = s.wait();
         let mut due = s.since;
@@ -483,8 +492,11 @@ impl Swim {
         }
         let others = self.peers.live().len().saturating_sub(1);
         let is_judged = s.judges.len() >= others.clamp(1, JUDGES_MIN);
-        if self.is_starved && !s.has_only_closed_ports && !s.has_crashed() && !is_judged {
-            due = due.max(s.since + wait.min(s.patience.min) * 2);
+        let expired_after = *s.expired_after.get_or_insert(s.due.since(s.since));
+        if let Some(lag) = self.starved_lag
+            && !(s.has_only_closed_ports || s.has_crashed() || is_judged)
+        {
+            due = due.max(s.since + expired_after.max(wait) + s.patience.extra_if_starved(lag));
         }
         let doubts = due > now;
         if doubts {
