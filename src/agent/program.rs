@@ -159,12 +159,15 @@ impl NodeProgram for AgentProgram {
         self.reloader.live().templates.end();
     }
 
-    async fn ended(self) {
+    async fn ended(self, is_restart: bool) {
         let templates = self.reloader.live().templates.ended();
         templates.await;
         let history = self.reloader.live().history.clone();
         if let Some(history) = history {
             history.settled().await;
+        }
+        if is_restart {
+            self.servers.announce_restart();
         }
         self.servers.stop().await;
         self.callers.close().await;

@@ -82,11 +82,15 @@ impl Servers {
         Ok(())
     }
 
+    /// Tells the clients of the Unix socket to wait for the next agent. Call it just before [`Self::stop`].
+    pub(super) fn announce_restart(&self) {
+        if let Some(file) = &self.socket_file {
+            file.announce_restart();
+        }
+    }
+
     /// Stops accepting requests, and gives running ones a moment to complete.
     pub(super) async fn stop(&self) {
-        if let Some(file) = &self.socket_file {
-            file.announce_stop();
-        }
         tokio::join!(self.http.stop(), futures_util::future::join_all(self.dns.iter().map(DnsServer::stop)));
     }
 }

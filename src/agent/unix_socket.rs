@@ -32,9 +32,9 @@ impl SocketFile {
         self.is_stored = true;
     }
 
-    /// Tells clients that the agent stops on request, and so may be restarting. They take the time from the lock file, once that
-    /// is not empty. After a crash they find no recent time, and fail at once.
-    pub(super) fn announce_stop(&self) {
+    /// Tells clients that the agent is restarting. They take the time from the lock file, once that is not empty. After a crash
+    /// or a leave they find no recent time, and fail at once.
+    pub(super) fn announce_restart(&self) {
         if !self.is_stored
             && let Err(error) = self.lock.write_all_at(b"\n", 0)
         {

@@ -163,7 +163,7 @@ impl TestAgent {
         self.world().context.view.load().local().clone()
     }
 
-    /// Removes the socket and ends every connection, like an agent that ends.
+    /// Removes the socket and ends every connection, like an agent that ends for a restart.
     pub(crate) fn stop(&self) {
         let Some(server) = self.server.lock().expect("not poisoned").take() else { return };
         std::fs::write(format!("{}.lock", self.socket().display()), "\n").expect("dates the stop");

@@ -47,7 +47,7 @@ pub(crate) trait NodeProgram: Send + 'static {
     fn ending(&mut self) {}
 
     /// The node has ended. Its last view is published and all callers are answered.
-    fn ended(self) -> impl Future<Output = ()> + Send
+    fn ended(self, _is_restart: bool) -> impl Future<Output = ()> + Send
     where
         Self: Sized,
     {

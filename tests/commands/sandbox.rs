@@ -108,6 +108,21 @@ async fn client_waits_for_an_agent_that_was_stopped() {
 }
 
 #[tokio::test]
+async fn client_can_opt_to_wait_for_a_crashed_agent() {
+    let sandbox = start("1").await;
+    let host = &sandbox.hosts()[0];
+    let client = host.client().retry_outages();
+    client.members().await.unwrap();
+    host.kill_agent().await.unwrap();
+    let killed_at = std::time::Instant::now();
+
+    let members = client.members().await;
+
+    assert!(matches!(members, Err(Error::NoAgent { .. })), "{members:?}");
+    assert!(killed_at.elapsed().as_secs() >= 1);
+}
+
+#[tokio::test]
 async fn control_api_needs_its_secret() {
     let sandbox = start("1").await;
     let description = std::fs::read(sandbox.hosts()[0].socket.with_file_name("sandbox.json")).unwrap();

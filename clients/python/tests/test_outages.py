@@ -26,11 +26,11 @@ def test_no_lookup_fails_during_restarts(host: Host, monkeypatch: pytest.MonkeyP
             assert host.client.resolve("web") == [("10.0.0.7", 80)]
 
 
-@pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGUSR2])
+@pytest.mark.parametrize(("stop", "retry_outages"), [(signal.SIGTERM, True), (signal.SIGUSR2, False)])
 def test_only_the_first_call_of_a_long_outage_waits(
-    agent: RealAgent, monkeypatch: pytest.MonkeyPatch, stop: signal.Signals
+    agent: RealAgent, monkeypatch: pytest.MonkeyPatch, stop: signal.Signals, *, retry_outages: bool
 ) -> None:
-    known = shoal.Client()
+    known = shoal.Client(retry_outages=retry_outages)
     known.resolve("web")
     stopped_at = time.monotonic()
     agent.signal(stop)
@@ -52,6 +52,27 @@ def test_no_call_waits_after_a_crash(host: Host, monkeypatch: pytest.MonkeyPatch
         patch.delattr("time.sleep")
         with pytest.raises(shoal.NoAgentError):
             host.client.resolve("web")
+
+
+def test_no_call_waits_after_the_agent_has_left(agent: RealAgent, monkeypatch: pytest.MonkeyPatch) -> None:
+    client = shoal.Client()
+    client.resolve("web")
+    agent.signal(signal.SIGTERM)
+    until(lambda: not agent.socket.exists())
+    with monkeypatch.context() as patch:
+        patch.delattr("time.sleep")
+        with pytest.raises(shoal.NoAgentError):
+            client.resolve("web")
+
+
+def test_option_rides_out_every_crash(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("shoal.route._OUTAGE_SECONDS_MAX", 10)
+    client = shoal.Client(host.socket, retry_outages=True)
+    client.register_service("web", "http://10.0.0.7:80", ttl=600)
+    with ThreadPoolExecutor(1) as pool:
+        steps = [pool.submit(step) for _ in range(5) for step in (host.kill_agent, host.start_agent)]
+        while not steps[-1].done():
+            assert client.resolve("web") == [("10.0.0.7", 80)]
 
 
 def test_close_logs_that_the_agent_has_stopped(agent: RealAgent, caplog: pytest.LogCaptureFixture) -> None:

@@ -66,7 +66,7 @@ fn port_parameter(port: Option<&str>) -> String {
 /// A client of one agent. Cloning is cheap, and clones share a connection.
 ///
 /// Creating a client does no I/O: the first call connects, and a later call reconnects if the connection
-/// broke. Once the agent has answered on its socket, calls wait up to 2 s for an orderly restart.
+/// broke. Once the agent has answered on its socket, calls wait up to 2 s for an announced restart.
 /// Calls need a Tokio runtime with I/O and time enabled.
 ///
 /// ```no_run
@@ -119,8 +119,16 @@ impl Client {
     /// Adds the token that an agent with `http_token_file` requires over TCP.
     pub fn with_token(self, token: &str) -> Result<Self, Error> {
         let (address, trust) = (self.transport.address().clone(), self.transport.trust());
-        let transport = Arc::new(AgentConnection::new(address, trust).with_token(token)?);
-        Ok(Self { transport, cluster: self.cluster })
+        let transport =
+            AgentConnection::new(address, trust).with_retried_outages(self.transport.retries_outages());
+        Ok(Self { transport: Arc::new(transport.with_token(token)?), cluster: self.cluster })
+    }
+
+    /// Makes calls wait up to 2 s in every outage of the agent: also after a crash or SIGTERM, and over TCP. Use it if a
+    /// supervisor restarts the agent and your application has no fallback.
+    #[must_use]
+    pub fn retry_outages(self) -> Self {
+        Self { transport: Arc::new(self.transport.with_purpose(None).with_retried_outages(true)), ..self }
     }
 
     /// Reads services, instances, nodes and their changes from the cluster `name`, which is linked with the agent's

@@ -4,8 +4,9 @@ use super::Address;
 use super::socket::SYSTEM_SOCKET;
 use super::trust::Trust;
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Shorter than the limit of `KeepAlive::close`, so that it reports a missing agent instead of a timeout.
 const OUTAGE_MAX: Duration = Duration::from_millis(1_800);
@@ -16,9 +17,21 @@ const LOOKUPS: [&str; 4] = ["/v1/health/", "/v1/catalog/service", "/v1/shoal/mem
 pub(super) struct AgentRoute {
     /// The first address that has answered.
     answered: OnceLock<Address>,
+    /// Calls also wait in an outage that the agent has not announced as a restart.
+    retries_outages: bool,
+    /// All calls share this deadline, so that a long outage fails fast.
+    outage_ends: Mutex<Option<Instant>>,
 }
 
 impl AgentRoute {
+    pub(super) fn new(retries_outages: bool) -> Self {
+        Self { retries_outages, ..Self::default() }
+    }
+
+    pub(super) fn retries_outages(&self) -> bool {
+        self.retries_outages
+    }
+
     pub(super) fn address(&self, own: &Address, trust: Trust, request_path: &str) -> Address {
         self.choose(
             own,
@@ -40,18 +53,31 @@ impl AgentRoute {
     }
 
     pub(super) fn note_answer(&self, address: &Address) {
-        self.answered.get_or_init(|| address.clone());
+        if self.answered.get_or_init(|| address.clone()) == address {
+            *self.outage_ends() = None;
+        }
     }
 
-    /// Whether the agent may just be restarting. After a crash or in a long outage, the caller's fallback must not have to wait.
+    /// Whether the agent may just be restarting. Otherwise the caller's fallback must not have to wait.
     pub(super) fn may_retry(&self, address: &Address) -> bool {
+        if self.answered.get() != Some(address) {
+            return false;
+        }
+        if self.retries_outages {
+            let now = Instant::now();
+            return now < *self.outage_ends().get_or_insert(now + OUTAGE_MAX);
+        }
         let Address::Unix(socket) = address else { return false };
-        self.answered.get() == Some(address) && stopped_for(socket).is_some_and(|time| time < OUTAGE_MAX)
+        restarting_for(socket).is_some_and(|time| time < OUTAGE_MAX)
+    }
+
+    fn outage_ends(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.outage_ends.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// An agent writes to its socket's lock file when it stops on request.
-fn stopped_for(socket: &Path) -> Option<Duration> {
+/// An agent writes to its socket's lock file when it stops for a restart.
+fn restarting_for(socket: &Path) -> Option<Duration> {
     // `canonicalize` fails while the socket is gone.
     let socket =
         socket.read_link().map_or_else(|_| socket.to_owned(), |target| socket.with_file_name(target));
@@ -65,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_only_just_after_an_orderly_stop() {
+    fn waits_only_just_after_an_announced_restart() {
         let dir = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink("agent.sock", dir.path().join("link")).unwrap();
         let lock = std::fs::File::create(dir.path().join("agent.sock.lock")).unwrap();
@@ -82,6 +108,18 @@ mod tests {
                 lock.set_len(length).and_then(|()| lock.set_modified(written)).unwrap();
                 assert_eq!(route.may_retry(&address), waits, "{name}: {length} bytes at {written:?}");
             }
+        }
+    }
+
+    #[test]
+    fn option_waits_once_in_each_outage() {
+        let (route, address) = (AgentRoute::new(true), Address::Unix("/no/such/socket".into()));
+        assert!(!route.may_retry(&address));
+        for _ in 0..2 {
+            route.note_answer(&address);
+            assert!(route.may_retry(&address));
+            route.outage_ends().iter_mut().for_each(|end| *end -= OUTAGE_MAX);
+            assert!(!route.may_retry(&address));
         }
     }
 

@@ -111,6 +111,15 @@ impl AgentConnection {
         }
     }
 
+    /// Makes calls wait in every outage, or only after an announced restart.
+    pub(super) fn with_retried_outages(self, is_on: bool) -> Self {
+        Self { route: Some(AgentRoute::new(is_on)), ..self }
+    }
+
+    pub(super) fn retries_outages(&self) -> bool {
+        self.route.as_ref().is_some_and(AgentRoute::retries_outages)
+    }
+
     pub(super) fn address(&self) -> &Address {
         &self.address
     }

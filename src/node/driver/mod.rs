@@ -314,7 +314,7 @@ impl Driver {
         self.requesters.send_responses();
         // Callers whose requests are still queued get no answer.
         drop(self.requesters);
-        program.ended().await;
+        program.ended(is_restart).await;
         ended
     }
 }

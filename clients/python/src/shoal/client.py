@@ -23,7 +23,12 @@ class Client:
     """
 
     def __init__(
-        self, address: str | os.PathLike[str] | None = None, *, token: str | None = None, timeout: float = 10.0
+        self,
+        address: str | os.PathLike[str] | None = None,
+        *,
+        token: str | None = None,
+        timeout: float = 10.0,
+        retry_outages: bool = False,
     ) -> None:
         """Prepare a client, without connecting yet.
 
@@ -31,7 +36,9 @@ class Client:
           socket of this user's agent. Without such an agent, lookups use the system's.
         - `token`: for an agent that requires one over TCP. By default `$SHOAL_HTTP_TOKEN`.
         - `timeout`: how many seconds the agent may take for an answer.
+        - `retry_outages`: wait up to 2 s in every outage of the agent, and not only after an announced restart.
         """
+        self._retry_outages = retry_outages
         self._address = os.fspath(address) if address else None
         self._routes: dict[AgentAddress, Route] = {}
         self._token = token
@@ -42,7 +49,8 @@ class Client:
         """The agent for the next calls. Its default address follows from the environment of this moment."""
         token = self._token or os.environ.get("SHOAL_HTTP_TOKEN", "")
         address = AgentAddress.find(self._address)
-        return Agent(self._routes.setdefault(address, Route(address)), token.strip(), self._timeout)
+        route = self._routes.setdefault(address, Route(address, retries_outages=self._retry_outages))
+        return Agent(route, token.strip(), self._timeout)
 
     def register(
         self,

@@ -15,9 +15,12 @@ _OUTAGE_SECONDS_MAX = 1.8
 class Route:
     """What a client remembers about its agent. Each field is replaced whole, so threads and forks need no lock."""
 
-    def __init__(self, own: AgentAddress) -> None:
+    def __init__(self, own: AgentAddress, *, retries_outages: bool) -> None:
         self._own = own
+        self._retries_outages = retries_outages
         self._answered: AgentAddress | None = None
+        # All calls share this deadline, so that a long outage fails fast.
+        self._outage_ends: float | None = None
 
     def address(self, *, is_lookup: bool) -> AgentAddress:
         """Return where a request goes. Only lookups fall back, so that nothing registers in a cluster by accident."""
@@ -33,13 +36,19 @@ class Route:
     def note_answer(self, address: AgentAddress) -> None:
         """Keep to the first socket that answers."""
         self._answered = self._answered or address
+        if address == self._answered:
+            self._outage_ends = None
 
     def may_retry(self, address: AgentAddress) -> bool:
-        """Return whether the agent may just be restarting. After a crash, the caller's fallback must not wait."""
+        """Return whether the agent may just be restarting. Otherwise the caller's fallback must not wait."""
         if address != self._answered:
             return False
+        if self._retries_outages:
+            now = time.monotonic()
+            self._outage_ends = ends = self._outage_ends or now + _OUTAGE_SECONDS_MAX
+            return now < ends
         try:
-            # An agent writes to this file when it stops on request.
+            # An agent writes to this file when it stops for a restart.
             lock = Path(os.path.realpath(address.text.removeprefix("unix:")) + ".lock").stat()
         except OSError:
             return False
