@@ -111,7 +111,7 @@ async fn client_waits_for_an_agent_that_was_stopped() {
 async fn client_can_opt_to_wait_for_a_crashed_agent() {
     let sandbox = start("1").await;
     let host = &sandbox.hosts()[0];
-    let client = host.client().retry_outages();
+    let client = host.client().retry_outages().with_token("secret").unwrap();
     client.members().await.unwrap();
     host.kill_agent().await.unwrap();
     let killed_at = std::time::Instant::now();
