@@ -588,6 +588,13 @@ mod tests {
     }
 
     #[test]
+    fn starved_agent_adds_between_one_and_three_shortest_timeouts() {
+        let p = Patience::of(&config(Membership::Lifeguard), 10);
+        let lags = [0, 1, 5, 3_600].map(Duration::from_secs);
+        assert_eq!(lags.map(|lag| p.extra_if_starved(lag).as_secs()), [5, 7, 15, 15]);
+    }
+
+    #[test]
     fn small_clusters_need_fewer_confirmations() {
         let seconds = |live, confirmed| {
             Patience::of(&config(Membership::Lifeguard), live).after(confirmed).as_secs_f64()
