@@ -101,6 +101,8 @@ pub(super) struct Listeners {
     pub(super) api: Option<UnixListener>,
     /// The file of the API's socket, if this agent has created it.
     pub(super) socket_file: Option<SocketFile>,
+    /// A socket unit decides about that file.
+    pub(super) is_api_from_unit: bool,
     pub(super) sockets: PerListener<ListenerSocket>,
 }
 

@@ -27,6 +27,7 @@ mod reload;
 mod run;
 mod servers;
 mod shell;
+mod socket_keeper;
 mod systemd;
 mod templates;
 #[cfg(test)]

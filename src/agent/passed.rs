@@ -112,6 +112,7 @@ impl PassedSockets {
         let mut selected = Listeners::default();
         if let Some(found) = self.find(API_SOCKET, Type::STREAM, |addr| addr.as_pathname() == Some(socket)) {
             if !found.is_stored() {
+                selected.is_api_from_unit = true;
                 selected.api = Some(found.socket.into());
             } else if unix_socket::is_served(socket) {
                 prepare()?;

@@ -4,7 +4,7 @@ use super::config::AgentConfig;
 use super::dns::DnsServer;
 use super::http::{ApiServer, Offer, TlsTerminator, serve_metrics};
 use super::listeners::{ListenerKind, ListenerSocket, Listeners, PerListener};
-use super::unix_socket::SocketFile;
+use super::socket_keeper::SocketKeeper;
 use crate::api::Api;
 use crate::dns::{Metrics, Options};
 use std::io;
@@ -24,7 +24,7 @@ pub(super) struct Servers {
     dns_options: Options,
     dns_metrics: Arc<Metrics>,
     /// Dropped last, even if the loop panics: this agent owns the socket file until then.
-    socket_file: Option<SocketFile>,
+    socket_keeper: Option<SocketKeeper>,
 }
 
 impl Servers {
@@ -36,6 +36,7 @@ impl Servers {
         dns_metrics: Arc<Metrics>,
     ) -> io::Result<Self> {
         let tls = config.https().map(|https| TlsTerminator::new(https.files.clone()).map(Arc::new));
+        let owns_socket = listeners.api.is_some() && !listeners.is_api_from_unit;
         let mut servers = Self {
             runtime: runtime.clone(),
             tls: tls.transpose().map_err(io::Error::other)?,
@@ -45,8 +46,12 @@ impl Servers {
             dns: None,
             dns_options: config.dns().options().clone(),
             dns_metrics,
-            socket_file: listeners.socket_file,
+            socket_keeper: None,
         };
+        if owns_socket {
+            let serve = Arc::clone(&servers.http.serve_unix);
+            servers.socket_keeper = Some(SocketKeeper::start(runtime, listeners.socket_file, config, serve)?);
+        }
         listeners.sockets.into_iter().try_for_each(|(kind, socket)| servers.serve(kind, socket))?;
         Ok(servers)
     }
@@ -84,8 +89,8 @@ impl Servers {
 
     /// Tells the clients of the Unix socket to wait for the next agent. Call it just before [`Self::stop`].
     pub(super) fn announce_restart(&self) {
-        if let Some(file) = &self.socket_file {
-            file.announce_restart();
+        if let Some(keeper) = &self.socket_keeper {
+            keeper.announce_restart();
         }
     }
 

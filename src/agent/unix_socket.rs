@@ -43,7 +43,7 @@ impl SocketFile {
     }
 }
 
-fn fault(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StartError {
+pub(super) fn fault(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StartError {
     move |error| StartError::Socket { what, path: path.to_owned(), error }
 }
 
@@ -53,7 +53,7 @@ pub(super) fn claim(
     mode: u32,
     group: Option<&SocketGroup>,
 ) -> Result<(UnixListener, SocketFile), StartError> {
-    let dir = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
+    let dir = directory_of(path);
     DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(fault("create directory", dir))?;
     refuse_foreign(dir)?;
     // Without the lock, two agents that start at the same time could both find a stale socket, and the later
@@ -84,6 +84,10 @@ pub(super) fn claim(
     let file =
         SocketFile { path: path.to_owned(), device: made.dev(), inode: made.ino(), is_stored: false, lock };
     Ok((socket.into(), file))
+}
+
+pub(super) fn directory_of(socket: &Path) -> &Path {
+    socket.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }
 
 pub(super) fn lock_path(socket: &Path) -> PathBuf {

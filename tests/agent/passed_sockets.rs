@@ -241,3 +241,29 @@ fn agent_stores_its_sockets_for_the_next_run() {
     assert_eq!(before, expected, "{}", manager.log());
     send(UnixStream::connect(&path).expect("listens"), "GET", "/v1/agent/self", "");
 }
+
+#[test]
+fn stored_socket_that_is_deleted_returns_and_works_in_the_next_run() {
+    let mut manager = Manager::new();
+    let path = manager.place.path("agent.sock");
+    manager.run(&[], &[]);
+    let (_, first) = manager.ready().remove(0);
+    let stored = [("stored-api", &first[0])];
+    manager.end(Signal::SIGKILL);
+    manager.run(&stored, &[]);
+    manager.ready();
+
+    fs::remove_file(&path).expect("is removed");
+
+    let restored = poll(PATIENCE, || UnixStream::connect(&path).ok()).expect("returns");
+    send(&restored, "GET", "/v1/agent/self", "");
+    assert!(is_ok(restored), "{}", manager.log());
+
+    // The manager still has the socket whose file was deleted.
+    manager.end(Signal::SIGKILL);
+    manager.run(&stored, &[]);
+    manager.ready();
+    let next = UnixStream::connect(&path).expect("listens");
+    send(&next, "GET", "/v1/agent/self", "");
+    assert!(is_ok(next), "{}", manager.log());
+}

@@ -489,3 +489,51 @@ fn file_size_limit_fails_only_the_writes() {
 
     host.register(&json!({ "Name": "web" }));
 }
+
+#[test]
+fn deleted_socket_returns_with_its_permissions() {
+    for seed in shoal_testkit::seeds(0..2) {
+        let (place, mut rng) = (Place::new(), SmallRng::seed_from_u64(seed));
+        let [directory, socket, lock] = ["run", "run/api", "run/api.lock"].map(|name| place.path(name));
+        fs::create_dir(&directory).unwrap();
+        fs::set_permissions(&directory, fs::Permissions::from_mode(0o751)).unwrap();
+        fs::write(place.path("agent.toml"), "socket_mode = '0660'").unwrap();
+        let mut flags = place.flags("one");
+        flags[5] = socket.display().to_string();
+        flags.push(format!("--config={}", place.path("agent.toml").display()));
+        let mut agent = Agent::start(shoal(), &flags, place.path("log"));
+        let mut deletions = [vec![&socket], vec![&lock, &socket], vec![&directory]];
+        deletions.shuffle(&mut rng);
+
+        for paths in deletions {
+            for path in &paths {
+                fs::remove_file(path).or_else(|_| fs::remove_dir_all(path)).unwrap();
+            }
+
+            let connected = poll(PATIENCE, || std::os::unix::net::UnixStream::connect(&socket).ok());
+            assert!(connected.is_some(), "{paths:?}\n{}", agent.log());
+            assert_eq!(agent.get("/v1/agent/self").status, 200);
+            let modes =
+                [&directory, &socket].map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o777);
+            assert_eq!(modes, [0o751, 0o660]);
+            assert!(File::open(&lock).unwrap().try_lock().is_err(), "another agent cannot take the socket");
+        }
+
+        agent.signal(Signal::SIGTERM);
+        assert_eq!(agent.exit_code(PATIENCE), 0);
+        assert!(!socket.exists());
+    }
+}
+
+#[test]
+fn deleted_socket_is_reported_until_it_can_return() {
+    let host = SickHost::start();
+
+    host.with_limit("nofile", 0, || {
+        fs::remove_file(host.agent.socket()).unwrap();
+        host.await_log("the socket was deleted, and cannot be created yet");
+    });
+
+    host.with_limit("nproc", 0, || host.await_log("the socket was deleted, and has been created again"));
+    host.register(&json!({ "Name": "web" }));
+}

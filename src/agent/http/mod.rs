@@ -70,7 +70,11 @@ pub(crate) struct ApiServer {
     tasks: TaskTracker,
     /// Serves a listener until the token is cancelled.
     listen: Box<Listen>,
+    pub(super) serve_unix: ServeUnix,
 }
+
+/// Accepts connections on a further Unix socket until the result is dropped.
+pub(super) type ServeUnix = Arc<dyn Fn(UnixListener) -> std::io::Result<DropGuard> + Send + Sync>;
 
 /// A service that answers requests.
 pub(crate) trait HttpHandler: Clone + Send + Sync + 'static {
@@ -113,13 +117,19 @@ impl ApiServer {
         let backlog = Arc::new(ResponseBacklog::new(meters.get(PoolName::UnreadBytes)));
         let serving = ListenerState { api, pool, backlog, stop: stop.clone(), tasks: tasks.clone() };
         if let Some(unix) = unix {
-            tasks.spawn_on(serving.clone().unix(tokio::net::UnixListener::from_std(unix)?), runtime);
+            serving.spawn_unix(unix, stop.clone(), runtime)?;
         }
         #[cfg(test)]
         if let Some(process) = crate::edge::simulated() {
             let serving = serving.clone();
             process.listen(move |stream, caller| serving.take(stream, caller, Offer::Everything));
         }
+        let (state, handle) = (serving.clone(), runtime.clone());
+        let serve_unix = Arc::new(move |unix| {
+            let until = state.stop.child_token();
+            state.spawn_unix(unix, until.clone(), &handle)?;
+            Ok(until.drop_guard())
+        });
         let runtime = runtime.clone();
         let listen = Box::new(move |tcp: std::net::TcpListener, offer, tls, until: CancellationToken| {
             let _inside = runtime.enter();
@@ -128,7 +138,7 @@ impl ApiServer {
             Ok(())
         });
         tasks.close();
-        Ok(Self { stop, tasks, listen })
+        Ok(Self { stop, tasks, listen, serve_unix })
     }
 
     /// Accepts connections until the result is dropped. Existing connections then continue.
@@ -199,11 +209,20 @@ impl<A: HttpHandler> ListenerState<A> {
         })));
     }
 
-    async fn unix(self, listener: tokio::net::UnixListener) {
+    fn spawn_unix(
+        &self,
+        listener: UnixListener,
+        until: CancellationToken,
+        runtime: &Handle,
+    ) -> std::io::Result<()> {
+        let _inside = runtime.enter();
+        self.tasks.spawn(self.clone().unix(tokio::net::UnixListener::from_std(listener)?, until));
+        Ok(())
+    }
+
+    async fn unix(self, listener: tokio::net::UnixListener, until: CancellationToken) {
         let mut reserve = AcceptReserve::new("api", &self.pool);
-        while let Some((stream, _)) =
-            self.stop.run_until_cancelled(reserve.accept(|| listener.accept())).await
-        {
+        while let Some((stream, _)) = until.run_until_cancelled(reserve.accept(|| listener.accept())).await {
             let caller = who_calls(&stream);
             self.take(stream, caller, Offer::Everything);
             self.pool.let_evicted_close().await;
