@@ -24,6 +24,7 @@ use crate::edge::task;
 use crate::model::{visible, without_keys};
 use crate::node::Ended;
 use sd_notify::NotifyState;
+use std::convert::Infallible;
 use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -99,7 +100,12 @@ fn start_and_wait(
     if wait_for_room(std::io::stdout()) {
         let _ = print_addresses(&mut std::io::BufWriter::new(out), &running, &cluster, &join_command);
     }
-    let ended = runtime.block_on(signals.watch(&mut running));
+    let ended = runtime.block_on(async {
+        tokio::select! {
+            ended = signals.watch(&mut running) => ended,
+            never = reap_orphans() => match never {},
+        }
+    });
     if ended == Ended::Left && !exit_after_leave && running.has_left_on_request() {
         tracing::info!("idling until a signal ends the process, because exit_after_leave is false");
         runtime.block_on(signals.run_unless_stopped(std::future::pending()));
@@ -206,6 +212,20 @@ impl AgentSignals {
             }
         }
     }
+}
+
+/// In a container the agent is process 1, and adopts whatever scripts and commands leave behind. Their zombies would use up the
+/// container's process limit. This must run on the main thread, which starts no program itself.
+async fn reap_orphans() -> Infallible {
+    if std::process::id() == 1
+        && let Ok(mut children) = signal(SignalKind::child())
+    {
+        loop {
+            crate::os::reap_children_of_thread();
+            children.recv().await;
+        }
+    }
+    std::future::pending().await
 }
 
 /// Asks the driver loop to reload the configuration; the loop logs the result. The notification to systemd

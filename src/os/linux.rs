@@ -302,6 +302,16 @@ pub(crate) fn adopt_orphans(adopts: bool) {
     let _ = set_child_subreaper(adopts);
 }
 
+/// Reaps the exited children of the calling thread alone. The kernel gives adopted orphans to a process's main thread, so there
+/// this takes no exit status from the threads that start programs.
+#[cfg(feature = "agent")]
+pub(crate) fn reap_children_of_thread() {
+    use rustix::process::{WaitOptions, wait};
+    // nix's `waitpid` fails for a process that a real-time signal has killed.
+    let options = WaitOptions::NOHANG | WaitOptions::from_bits_retain(libc::__WNOTHREAD.cast_unsigned());
+    while let Ok(Some(_)) = wait(options) {}
+}
+
 /// All processes except zombies.
 pub(crate) fn processes() -> impl Iterator<Item = RunningProcess> {
     let ids = fs::read_dir("/proc")

@@ -135,6 +135,10 @@ pub(crate) fn reserve(dir: &Path) -> io::Result<Option<Reservation>> {
 /// Does nothing: process 1 adopts orphans and reaps them.
 pub(crate) const fn adopt_orphans(_adopts: bool) {}
 
+/// Does nothing: an agent is never process 1 here.
+#[cfg(feature = "agent")]
+pub(crate) const fn reap_children_of_thread() {}
+
 /// All processes except zombies, as `ps` lists them.
 pub(crate) fn processes() -> impl Iterator<Item = RunningProcess> {
     let listed = Command::new("ps")

@@ -70,3 +70,28 @@ def test_agent_in_the_image_joins_leaves_and_keeps_its_registration(docker, imag
     cluster.wait_for({})
     docker("start", "boxed")
     cluster.wait_for(registered)
+
+
+def test_agent_as_process_1_reaps_orphans_and_keeps_every_exit_status(docker, image):
+    flags = ["--node", "init", "--bind", "127.0.0.10:0", "--no-persist", "--enable-script-checks"]
+    definitions = Path("/run/orphans")
+    definitions.mkdir(mode=0o755)
+    # Every run leaves a process behind, and some runs exit at the same moment as other runs' orphans.
+    scripts = [f"sleep 0.{n % 3} >/dev/null 2>&1 & echo >>/tmp/runs; sleep 0.{n % 2}" for n in range(20)]
+    checks = [{"args": ["/bin/sh", "-c", script], "interval": "1s"} for script in scripts]
+    (definitions / "web.json").write_text(json.dumps({"service": {"name": "web", "checks": checks}}))
+    places = ["--network", "host", "--volume", f"{definitions}:/etc/shoal:ro"]
+    docker("run", "--detach", "--name", "init", *places, image, "agent", *flags)
+
+    def inside(script):
+        return docker("exec", "init", "sh", "-c", script)
+
+    poll("the checks have run", lambda: int(inside("cat /tmp/runs 2>/dev/null | wc -l")) > 100, interval_s=0.5)
+
+    zombies = "cat /proc/[0-9]*/status 2>/dev/null | grep zombie | wc -l"
+    poll("no zombie is left", lambda: inside(zombies) == "0", interval_s=0.3)
+    inside("shoal checks --fail-on warning")
+    docker("stop", "init")
+    log = docker.sandbox.run("sh", "-c", "docker logs init 2>&1")
+    assert "agent starts" in log
+    assert "no child processes" not in log
