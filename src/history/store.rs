@@ -77,11 +77,9 @@ impl SegmentList {
         bytes.clear();
         if let Some(path) = self.path(segment.number).filter(|_| segment.saved > 0) {
             bytes.reserve_exact(usize::try_from(segment.saved + segment.unsaved_bytes).unwrap_or(0));
-            let read =
-                disk().open_regular(&path).and_then(|file| file.take(segment.saved).read_to_end(bytes));
-            if !read.is_ok_and(|length| length as u64 == segment.saved) {
-                bytes.push(0);
-            }
+            let _ = disk().open_regular(&path).and_then(|file| file.take(segment.saved).read_to_end(bytes));
+            // A short result would look like a write that a crash has interrupted.
+            bytes.resize(usize::try_from(segment.saved).unwrap_or(bytes.len() + 1), 0);
         }
         segment.unsaved.iter().for_each(|block| bytes.extend_from_slice(block));
     }

@@ -61,23 +61,42 @@ fn damaged_file_costs_only_its_own_events_and_shows_as_a_gap() {
     }
 }
 
+fn gap_reasons(bench: &Bench) -> Vec<String> {
+    bench.gaps().into_iter().map(|(reason, ..)| reason).collect()
+}
+
 #[test]
 fn write_that_was_cut_short_shows_as_a_crash_and_a_changed_byte_as_damage() {
-    for seed in shoal_testkit::seeds(0..200) {
-        let (mut rng, (bench, _)) = (SmallRng::seed_from_u64(seed), three_runs());
-        let file = &bench.files()[1];
-        let mut bytes = fs::read(file).expect("exists");
-        let expected = if seed % 2 == 0 {
-            bytes.truncate(rng.random_range(bytes.len() / 2..bytes.len()));
-            "crashed"
-        } else {
-            *bytes.last_mut().expect("is not empty") ^= 1 << rng.random_range(0..8);
-            "damaged"
-        };
+    let (mut bench, _) = three_runs();
+    let file = &bench.files()[1];
+    let whole = fs::read(file).expect("exists");
+    let mut reasons_at_next_start = |bytes: &[u8]| {
         fs::write(file, bytes).expect("is writable");
+        bench.segments = Arc::new(SegmentList::new(bench.dir.as_ref().map(tempfile::TempDir::path)));
+        SegmentStore::open(Arc::clone(&bench.segments), bench.bytes_max);
+        gap_reasons(&bench)
+    };
 
-        let reasons: Vec<_> = bench.gaps().into_iter().map(|(reason, ..)| reason).collect();
-        assert_eq!(reasons, ["down", expected, "down"], "seed {seed}");
+    for length in whole.len() / 2..whole.len() {
+        assert_eq!(reasons_at_next_start(&whole[..length]), ["down", "crashed", "down"], "{length} bytes");
+    }
+    for bit in 0..8 {
+        let mut bytes = whole.clone();
+        *bytes.last_mut().expect("is not empty") ^= 1 << bit;
+        assert_eq!(reasons_at_next_start(&bytes), ["down", "damaged", "down"], "bit {bit}");
+    }
+}
+
+#[test]
+fn file_that_cannot_be_read_to_its_known_end_shows_as_damage() {
+    let (bench, _) = three_runs();
+    let file = &bench.files()[1];
+    let whole = fs::read(file).expect("exists");
+    let last_nonzero = whole.iter().rposition(|byte| *byte != 0).expect("has a magic");
+
+    for length in whole.len() / 2..=last_nonzero {
+        fs::write(file, &whole[..length]).expect("is writable");
+        assert_eq!(gap_reasons(&bench), ["down", "damaged", "down"], "{length} bytes");
     }
 }
 
