@@ -211,7 +211,7 @@ fn agents_that_are_always_late_find_a_dead_host() {
     });
 }
 
-/// Its ports stay open, so it gets all the extra time that starved agents give a suspect.
+/// Its ports stay open, so starved agents give it extra time.
 #[test]
 fn agents_that_are_always_late_find_a_frozen_host() {
     each_seed(20, |seed| {
@@ -225,6 +225,24 @@ fn agents_that_are_always_late_find_a_frozen_host() {
 
         println!("failed in {took:?}");
         assert!(took <= secs(12), "{took:?}\nreplay: {}", world.replay());
+    });
+}
+
+#[test]
+fn busy_hosts_delay_the_verdict_on_a_single_frozen_host_by_about_a_second() {
+    most_seeds(85, 20, |seed| {
+        let (mut world, hosts) = calm("busy_hosts_delay_the_verdict", seed, 5);
+        hosts.iter().for_each(|host| world.starve(*host, 0.3, ms(10)));
+        world.run_for(secs(15));
+        let frozen = hosts[seed as usize % hosts.len()];
+
+        world.pause(frozen);
+        let took = time_until_failed(&mut world, frozen);
+
+        println!("failed in {took:?}");
+        assert!(took <= secs(7), "{took:?}\nreplay: {}", world.replay());
+        // Without any extra time, it takes up to 4.6 s.
+        took <= ms(5_600)
     });
 }
 

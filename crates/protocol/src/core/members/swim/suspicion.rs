@@ -48,8 +48,8 @@ impl Patience {
         self.max.saturating_sub((self.max - self.min).mul_f64(share)).max(self.min)
     }
 
-    /// What a starved agent adds once the timeout has expired. Its peers may lag as much as it does, which delays both the
-    /// accusation and the refutation. The lag is capped, so that a verdict always comes.
+    /// What a starved agent adds to an expired timeout while several members are suspect. Its peers may lag as much as it does,
+    /// which delays both the accusation and the refutation. The lag is capped, so that a verdict always comes.
     fn extra_if_starved(self, lag: Duration) -> Duration {
         self.min + lag.min(self.min) * 2
     }
@@ -79,6 +79,8 @@ pub(super) struct Suspicion {
     asks_for_time: bool,
     /// None of its service ports accepts connections, which a shortage of CPU time would not cause.
     has_only_closed_ports: bool,
+    /// No other member has been suspect since this suspicion began.
+    is_alone: bool,
     /// The age in seconds of a verdict that this agent has missed.
     pub(super) missed_verdict_s: Option<u32>,
 }
@@ -112,6 +114,12 @@ impl Suspicion {
         let confirmed = u32::try_from(self.accusers.len().saturating_sub(1)).unwrap_or(u32::MAX);
         let wait = self.patience.after(confirmed);
         if self.has_crashed() { wait / REFUSED_SHARE } else { wait }
+    }
+
+    /// What a starved agent adds once the timeout has expired. A lone suspect's refutation does not queue behind other
+    /// accusations, so it needs less time.
+    fn extra_if_starved(&self, lag: Duration) -> Duration {
+        if self.is_alone { self.patience.min / 2 } else { self.patience.extra_if_starved(lag) }
     }
 
     fn has_crashed(&self) -> bool {
@@ -174,6 +182,10 @@ impl Suspicions {
     ) {
         let due = now + patience.after(0);
         self.by_due.insert((due, key));
+        // Only a table with one entry can have a lone suspect.
+        if let Some(other) = self.table.values_mut().next() {
+            other.is_alone = false;
+        }
         let suspicion = Suspicion {
             epoch,
             incarnation,
@@ -188,6 +200,7 @@ impl Suspicions {
             expired_after: None,
             has_only_closed_ports: false,
             asks_for_time: false,
+            is_alone: self.table.is_empty(),
             missed_verdict_s: None,
         };
         self.table.insert(key, suspicion);
@@ -496,7 +509,7 @@ impl Swim {
         if let Some(lag) = self.starved_lag
             && !(s.has_only_closed_ports || s.has_crashed() || is_judged)
         {
-            due = due.max(s.since + expired_after.max(wait) + s.patience.extra_if_starved(lag));
+            due = due.max(s.since + expired_after.max(wait) + s.extra_if_starved(lag));
         }
         let doubts = due > now;
         if doubts {
@@ -592,6 +605,20 @@ mod tests {
         let p = Patience::of(&config(Membership::Lifeguard), 10);
         let lags = [0, 1, 5, 3_600].map(Duration::from_secs);
         assert_eq!(lags.map(|lag| p.extra_if_starved(lag).as_secs()), [5, 7, 15, 15]);
+    }
+
+    #[test]
+    fn starved_agent_adds_half_a_timeout_unless_another_suspicion_has_overlapped() {
+        let extra_ms = |s: &Suspicions, key| {
+            s.get(key).expect("is suspect").extra_if_starved(Duration::from_secs(1)).as_millis()
+        };
+        let (mut s, other) = (suspicions(10), NodeKey(2));
+        assert_eq!(extra_ms(&s, SUBJECT), 2_500);
+
+        s.begin(other, accusation(0).epoch, 0, Patience::of(&config(Membership::Lifeguard), 10), at(1));
+        assert_eq!(extra_ms(&s, other), 7_000);
+        s.end(other);
+        assert_eq!(extra_ms(&s, SUBJECT), 7_000);
     }
 
     #[test]
