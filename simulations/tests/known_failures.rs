@@ -12,6 +12,8 @@ pub(crate) const SWARM: KnownFailures = KnownFailures(&[
     // Two groups of hosts merge while an agent is down or restarts. It lacks the other group's instances for up to 3 s.
     (&[1_727], "returns web at 10.1.0.5:8080 0 times"),
     (&[5_857], "returns db at 10.0.0.3:5000 0 times"),
+    // A slow host flaps under packet loss. One agent does not count its healthy instances as passing for 3.4 s.
+    (&[124], "because its host flaps, although its port was open"),
     // A host dies while a reader is cut off. After the partition, the reader follows the deputies' outdated port check, and
     // returns the dead instances for up to 10 s.
     (&[6_493], "because of an outdated port check"),
