@@ -41,7 +41,7 @@ fn ranks() -> Vec<Value> {
 #[test]
 fn witnesses_and_timeouts_match_the_vectors() {
     let expected = json!({"waits": waits(), "ranks": ranks()});
-    let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/vectors/suspicion.json");
+    let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/vectors/suspicion.json");
     let text = format!("{expected:#}\n");
     if std::env::var_os("UPDATE_VECTORS").is_some() {
         std::fs::write(&file, &text).expect("the file can be written");

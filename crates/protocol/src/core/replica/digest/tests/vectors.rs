@@ -139,7 +139,7 @@ fn table_vector() -> Value {
 #[test]
 fn digests_match_the_test_vectors() {
     let expected = json!({"rows": row_vectors(), "tree": tree_vector(), "table": table_vector()});
-    let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/vectors/digests.json");
+    let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/vectors/digests.json");
     let text = format!("{expected:#}\n");
     if std::env::var_os("UPDATE_VECTORS").is_some() {
         std::fs::write(&file, &text).expect("the file can be written");
