@@ -22,6 +22,14 @@ pub(crate) fn releases() -> Vec<PathBuf> {
     found
 }
 
+/// The file or directory `name` of each release that has one.
+pub(crate) fn recordings_of(name: &str) -> Vec<PathBuf> {
+    let mut found: Vec<PathBuf> = releases().iter().map(|release| release.join(name)).collect();
+    found.retain(|path| path.exists());
+    assert!(!found.is_empty(), "no release has {name}");
+    found
+}
+
 /// The directory of the release that is being recorded, if one is.
 pub(crate) fn recorded() -> Option<PathBuf> {
     let dir = root().join(std::env::var_os("RECORD_RELEASE")?);

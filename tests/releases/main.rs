@@ -13,9 +13,11 @@ mod listing;
 mod metrics;
 mod outage;
 mod programs;
+mod protected;
 mod rendered;
 mod routes;
 mod samples;
+mod sandbox;
 mod settings;
 mod state_stamp;
 #[path = "../vectors/mod.rs"]

@@ -1,4 +1,4 @@
-//! The files `members`, `catalog`, `reserve` and `vanished` of releases, opened by an agent that reaches no peer.
+//! The files that releases saved during an outage, such as `members` and `catalog`, opened by an agent that reaches no peer.
 //!
 //! An agent starts even if it cannot read these files. Each test therefore also runs without its file, to show that the
 //! responses depend on it.
@@ -79,19 +79,52 @@ fn applies_the_withdrawals_in_the_reserves_of_releases() {
     }
 }
 
+fn outage_samples_with(file: &str) -> Vec<Sample> {
+    let samples: Vec<Sample> = outage_samples().into_iter().filter(|sample| sample.has(file)).collect();
+    assert!(!samples.is_empty(), "no release has {file}");
+    samples
+}
+
+/// Checks that the services with this `health` are the `recorded` ones, with their reasons, and that `file` is why.
+fn assert_health_depends_on(file: &str, health: &str, recorded: &[Value], sample: &Sample) {
+    let reasons = |reports: &[Value]| -> Vec<String> {
+        let matching = reports.iter().filter(|report| report["health"] == health);
+        // The counts after the colon depend on whether the missing peers count as silent yet.
+        let cause = |report: &Value| report["reason"].as_str()?.split(':').next().map(str::to_owned);
+        matching.map(|report| format!("{}: {:?}", report["service"], cause(report))).collect()
+    };
+    let reported_without = |omitted: &[&str]| {
+        reasons(start_without(sample, omitted).get("/v1/shoal/services").as_array().expect("is a list"))
+    };
+    assert_eq!(reported_without(&[]), reasons(recorded), "{}", sample.release.display());
+    assert_ne!(reported_without(&[file]), reasons(recorded));
+}
+
 #[test]
 fn reports_the_vanished_services_of_releases() {
-    let samples: Vec<Sample> = outage_samples().into_iter().filter(|sample| sample.has("vanished")).collect();
-    assert!(!samples.is_empty(), "no release has the file");
-    for sample in samples {
-        let reasons = |reports: &[Value]| -> Vec<String> {
-            let vanished = reports.iter().filter(|report| report["health"] == "vanished");
-            vanished.map(|report| format!("{}: {}", report["service"], report["reason"])).collect()
-        };
-        let reported_without = |omitted: &[&str]| {
-            reasons(start_without(&sample, omitted).get("/v1/shoal/services").as_array().expect("is a list"))
-        };
-        assert_eq!(reported_without(&[]), reasons(&sample.answers.vanished), "{}", sample.release.display());
-        assert_ne!(reported_without(&["vanished"]), reasons(&sample.answers.vanished));
+    for sample in outage_samples_with("vanished") {
+        assert_health_depends_on("vanished", "vanished", &sample.answers.vanished, &sample);
+    }
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux has a saved catalog")]
+fn reports_the_lost_primaries_of_releases() {
+    for sample in outage_samples_with("lost-primaries") {
+        assert_health_depends_on("lost-primaries", "standby", &sample.answers.on_standby, &sample);
+    }
+}
+
+#[test]
+fn keeps_the_remote_drains_of_releases() {
+    for sample in outage_samples_with("remote-drains") {
+        // The catalog has copies of the drains.
+        let listed = start_without(&sample, &["catalog"]).get("/v1/shoal/drains");
+        let recorded = comparable(&sample.answers.drains.clone().into());
+        let faults = differences("drains", &recorded, &comparable(&listed));
+        assert!(faults.is_empty(), "{}:\n{}", sample.release.display(), faults.join("\n"));
+
+        let listed = start_without(&sample, &["catalog", "remote-drains"]).get("/v1/shoal/drains");
+        assert_eq!(listed, Value::Array(Vec::new()));
     }
 }

@@ -14,5 +14,7 @@ mod release_52b6f35;
 mod release_62bb510;
 #[path = "7874bdf/tests.rs"]
 mod release_7874bdf;
+#[path = "8c16ee1/tests.rs"]
+mod release_8c16ee1;
 #[path = "dc1c511/tests.rs"]
 mod release_dc1c511;

@@ -1,15 +1,12 @@
 //! The files that the renderers of releases saved next to their output.
 
-use crate::listing::releases;
+use crate::listing::recordings_of;
 use crate::support::{Place, shoal};
 use std::fs;
 
 #[test]
 fn names_keep_the_meanings_that_releases_saved() {
-    let samples: Vec<_> =
-        releases().iter().map(|release| release.join("rendered")).filter(|dir| dir.exists()).collect();
-    assert!(!samples.is_empty(), "no release has the directory");
-    for sample in samples {
+    for sample in recordings_of("rendered") {
         let place = Place::new();
         let agent = place.start("one", &["--cluster", "prod"]);
         // The recorded services `eu.db` and `b.c` are down. Without the saved meanings, `eu.db` selects this one.

@@ -69,6 +69,12 @@ pub(crate) struct Answers {
     /// The health reports of the vanished services.
     #[serde(default)]
     pub(crate) vanished: Vec<Value>,
+    /// The health reports of the services whose primary left together with the vanished ones.
+    #[serde(default)]
+    pub(crate) on_standby: Vec<Value>,
+    /// The active remote drains.
+    #[serde(default)]
+    pub(crate) drains: Vec<Value>,
 }
 
 /// The data directory of one release.
@@ -148,20 +154,20 @@ impl Sample {
         if present.contains(&"catalog") {
             crate::catalog_stamp::renew(&data.join("catalog"));
         }
-        if present.contains(&"vanished") {
+        for name in ["vanished", "lost-primaries"].into_iter().filter(|name| present.contains(name)) {
             let times = self
                 .answers
                 .vanished
                 .iter()
                 .map(|report| report["since_unix_ms"].as_u64().expect("is a time"));
-            crate::state_stamp::postdate(&data.join("vanished"), times);
+            crate::state_stamp::postdate(&data.join(name), times);
         }
         copy
     }
 }
 
 /// Copies a file or a directory. Git does not keep their permissions.
-fn copy_private(from: &Path, to: &Path) {
+pub(crate) fn copy_private(from: &Path, to: &Path) {
     let mode = if from.is_dir() {
         fs::create_dir(to).expect("is made");
         for name in names_in(from) {

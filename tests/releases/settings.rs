@@ -7,10 +7,11 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-/// Valid contents of two key files, a token file and a template.
+/// Valid contents of three key files, a token file and a template.
 const FILES: &[(&str, &str)] = &[
     ("keys", "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"),
     ("former-keys", "ICEiIyQlJicoKSorLC0uLzAxMjM0NTY3ODk6Ozw9Pj8=\n"),
+    ("service-key", include_str!("8c16ee1/protected/db.key")),
     ("token", "0123456789abcdef\n"),
     ("template", "{{ services()|length }}\n"),
 ];

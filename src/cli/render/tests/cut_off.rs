@@ -83,6 +83,26 @@ async fn unknown_names_keep_their_instances_and_known_ones_follow_the_catalog() 
 }
 
 #[tokio::test]
+async fn rows_that_releases_saved_are_kept() {
+    let releases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases")).expect("lists");
+    let mut samples: Vec<_> =
+        releases.map(|entry| entry.expect("is there").path().join("rendered")).collect();
+    samples.retain(|sample| sample.join("rows").exists());
+    assert!(!samples.is_empty(), "no release has the file");
+    for sample in samples {
+        let read = |name| std::fs::read_to_string(sample.join(name)).expect("is recorded");
+        let mut world = World::new(&format!("changed\n{}", read("rows-template")));
+        std::fs::write(world.path("out"), read("rows")).expect("is written");
+        std::fs::write(world.path(".out.instances"), read(".rows.instances")).expect("is written");
+        world.reboot(CatalogState::CutOff);
+
+        world.once(&[]).await;
+
+        assert_eq!(world.read("out"), format!("changed\n{}", read("rows")), "{}", sample.display());
+    }
+}
+
+#[tokio::test]
 async fn every_form_of_lookup_keeps_its_rows() {
     for rows in [
         "service('db', tag='main')",

@@ -18,14 +18,14 @@ from __future__ import annotations
 import re
 import sys
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
 from system.harness import ROOT
 
-from .rust_syntax import RustWriter, UnnameableError, angled
+from .rust_syntax import RustWriter, UnnameableError, angled, by_name
 from .rustdoc import Definition, Item, Json, Workspace, document
 
 # The crates that applications depend on.
@@ -227,12 +227,15 @@ def check_item(item: Item, path: str, public_paths: Mapping[Definition, str]) ->
             raise SystemExit(f"{path} is a {item.kind}, which {__file__} does not record yet")
 
 
-def checks(workspace: Workspace) -> list[str]:
-    """The lines for the whole API."""
+def checks(workspace: Workspace, released: Iterable[str]) -> list[str]:
+    """The lines for the whole API. `released` are the lines of earlier releases."""
     exports = sorted(export for crate in CRATES for export in workspace.exports(crate))
     lines = [f"use {path} as _;" for path, _ in exports]
     # The shortest path of each item comes last, and stays.
     paths = {definition: path for path, definition in sorted(exports, key=lambda it: -len(it[0]))}
+    imported = {match[1] for line in released if (match := re.fullmatch(r"use ([\w:]+) as _;", line))}
+    hidden = imported - {path for path, _ in exports}
+    paths |= {by_name(path.split("::")[-1]): path for path in sorted(hidden, key=lambda it: (-len(it), it))}
     for definition, path in sorted(paths.items(), key=lambda it: it[1]):
         if item := workspace.item(definition):
             try:
@@ -249,7 +252,7 @@ def main() -> None:
     file = Path(sys.argv[1]).resolve() / "items.rs"
     others = (other for other in file.parent.parent.glob("*/items.rs") if other != file)
     known = {line for other in others for line in other.read_text().splitlines()}
-    lines = checks(Workspace(document(ROOT)))
+    lines = checks(Workspace(document(ROOT)), known)
     file.write_text(HEADER + "".join(f"{line}\n" for line in lines if line not in known))
 
 

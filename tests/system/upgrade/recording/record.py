@@ -9,7 +9,9 @@ journal. `vectors.json` gets the vectors of `tests/vectors` that no other releas
 DIRECTORY/outage gets a second data directory, from a cluster with a failed member and an agent that cannot save its
 state. Its `members`, `catalog` and `reserve` each hold something that no other file has.
 
-DIRECTORY/rendered gets a template, its output, and the files that the renderer has saved next to the output.
+DIRECTORY/rendered gets templates, their output, and the files that the renderer has saved next to the output.
+
+DIRECTORY/protected gets a service key and its rule, and DIRECTORY/sandbox.json a session with `shoal sandbox`.
 """
 
 from __future__ import annotations
@@ -24,6 +26,7 @@ from typing import Any
 from system.harness import ROOT, Agent, Sandbox, poll
 
 from .. import registrations
+from .sandbox_session import record_session
 
 NODE = "web-1"
 FORMER_NAME = "web-0"
@@ -31,6 +34,11 @@ CLUSTER = "prod"
 # A migration whose deadline has passed.
 MIGRATION = 'former_cluster = "staging"\nformer_until = "2020-03-01T18:00:00Z"\n'
 OUTAGE_FILES = ("members", "catalog", "reserve", "vanished", "lost-primaries", "remote-drains")
+ROWS_TEMPLATE = """\
+{% for i in service("db") %}{{ [i.id, i.node, i.address, i.port, i.tags, i.meta, i.weight, i.health]|tojson }}
+{% endfor %}{% for s in services() %}{{ s.name }} {{ s.tags|join }}
+{% endfor %}{% for n in nodes() if n.name == "db-1" %}{{ n.name }} {{ n.address }}
+{% endfor %}"""
 TESTS = ROOT / "tests"
 
 
@@ -46,6 +54,9 @@ def main() -> None:
         record_outage(sandbox, directory / "outage")
     with Sandbox(program) as sandbox:
         record_rendered(sandbox, directory / "rendered")
+    with Sandbox(program) as sandbox:
+        record_protected(sandbox, directory / "protected")
+    write(directory / "sandbox.json", record_session(program))
     write(directory / "answers.json", answers)
     others = [file for file in TESTS.glob("releases/*/vectors.json") if file.parent != directory.resolve()]
     known = [json.loads(file.read_text()) for file in others]
@@ -157,12 +168,17 @@ def record_outage(sandbox: Sandbox, directory: Path) -> None:
     passer_by = Agent.on_loopback(sandbox, "cache-1", 6, *common, "--join", agent.address)
     passer_by.start()
     passer_by.put("/v1/agent/service/register", {"Name": "cache", "Port": 6379})
+    for peer, priority in [(passer_by, "10"), (standby, "20")]:
+        peer.cli("register", "queue", "--port", "5672", "--priority", priority)
     poll("its instance arrives", lambda: agent.get("/v1/health/service/cache"))
+    poll("both priorities arrive", lambda: len(agent.get("/v1/health/service/queue")) == 2)
     passer_by.stop(signal.SIGTERM)
     poll("its service has vanished", (agent.data / "vanished").exists)
-    for method, node in [("PUT", "absent-1"), ("PUT", "absent-2"), ("DELETE", "absent-2")]:
-        # Releases before 0.5.0 refuse these.
-        agent.request(method, f"/v1/shoal/drains/{node}?force&reason=replaced")
+    poll("its primary is lost", (agent.data / "lost-primaries").exists)
+    for node in ("absent-1", "absent-2"):
+        agent.cli("maintenance", "on", "--node", node, "--force", "--reason", "replaced ✓")
+    agent.put("/v1/shoal/drains/absent-3?force&service=db&user=alice")
+    agent.cli("maintenance", "off", "--node", "absent-2")
     failed.kill()
     poll("the failure is detected", lambda: agent.get("/v1/shoal/status")["members"]["failed"] == 1)
     agent.stop(signal.SIGUSR2)
@@ -192,6 +208,8 @@ def record_outage(sandbox: Sandbox, directory: Path) -> None:
         "live_peers": [f"{peer.address}:7946" for peer in (primary, standby)],
         "instances": instances(),
         "vanished": [report for report in agent.get("/v1/shoal/services") if report["health"] == "vanished"],
+        "on_standby": [report for report in agent.get("/v1/shoal/services") if report["health"] == "standby"],
+        "drains": agent.get("/v1/shoal/drains"),
     }
     agent.kill()
     ignored = shutil.ignore_patterns("lock", "*.new", "history", "callers")
@@ -200,16 +218,38 @@ def record_outage(sandbox: Sandbox, directory: Path) -> None:
 
 
 def record_rendered(sandbox: Sandbox, directory: Path) -> None:
-    """Records a renderer that has seen a literal name with a dot, a name with a tag, and a cluster."""
+    """Records a renderer that has seen ambiguous names, and one that has seen every kind of row from another host."""
     agent = Agent.on_loopback(sandbox, NODE, 2, "--cluster", CLUSTER).start()
     for name in ("eu.db", "b.c"):
         agent.put("/v1/agent/service/register", {"Name": name, "Tags": ["a"]})
     directory.mkdir(exist_ok=True)
     loop = '{% for name in ["eu.db", "a.b.c@prod"] %}{{ service(name)|map(attribute="id")|join }};{% endfor %}\n'
     (directory / "template").write_text(loop)
-    renderer = sandbox.spawn("render", "shoal", "render", directory / "template", directory / "out")
-    renderer.wait_until("the file is rendered", (directory / "out").exists)
+    render(sandbox, directory / "template", directory / "out")
+
+    peer = Agent.on_loopback(sandbox, "db-1", 3, "--cluster", CLUSTER, "--tag", "rack=a", "--join", agent.address)
+    peer.start()
+    check = {"TTL": registrations.NEVER, "Status": "warning"}
+    service = {"Name": "db", "Port": 6300, "Tags": ["main"], "Meta": {"version": "15 ✓"}, "Check": check}
+    peer.put("/v1/agent/service/register", service)
+    poll("the instance arrives", lambda: agent.get("/v1/health/service/db"))
+    (directory / "rows-template").write_text(ROWS_TEMPLATE)
+    render(sandbox, directory / "rows-template", directory / "rows")
+
+
+def render(sandbox: Sandbox, template: Path, out: Path) -> None:
+    """Runs a renderer until it has written `out` and saved its data."""
+    renderer = sandbox.spawn(f"render-{out.name}", "shoal", "render", template, out)
+    saved = out.with_name(f".{out.name}.instances")
+    renderer.wait_until("the file is rendered", lambda: out.exists() and saved.exists())
     renderer.stop()
+
+
+def record_protected(sandbox: Sandbox, directory: Path) -> None:
+    """Records a key for the service `db`, and the rule that the command prints for it."""
+    directory.mkdir(exist_ok=True)
+    rule = sandbox.run("shoal", "protect", "keygen", directory / "db.key", "--service", "db")
+    (directory / "protect.toml").write_text(rule)
 
 
 def has_saved_history(agent: Agent, events: int) -> bool:

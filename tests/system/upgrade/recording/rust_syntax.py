@@ -37,6 +37,11 @@ class UnnameableError(Exception):
     """A signature has a type that the tests cannot import."""
 
 
+def by_name(name: str) -> Definition:
+    """Stands for a hidden type, whose path only an earlier release's recording has."""
+    return (name,), "hidden"
+
+
 def angled(arguments: Iterable[str]) -> str:
     """`<A, B>`, or nothing without arguments."""
     text = ", ".join(arguments)
@@ -92,7 +97,10 @@ class RustWriter:
 
     def path(self, json: Json, constraints: Iterable[str] = ()) -> str:
         """A type or trait with its arguments."""
-        return self._public_path(self.item.definition_of(json["id"])) + self._arguments(json["args"], constraints)
+        definition = self.item.definition_of(json["id"])
+        if definition[1] == "hidden" and definition not in self.public_paths:
+            definition = (definition[0][0], json["path"].split("::")[-1]), "hidden"
+        return self._public_path(definition) + self._arguments(json["args"], constraints)
 
     def bounds(self, bounds: Json) -> str:
         """`A + B`."""
@@ -121,6 +129,8 @@ class RustWriter:
             return self.public_paths[definition]
         if crate in {"core", "alloc", "std"}:
             return name if name in PRELUDE and segments[1] not in {"fmt", "io"} else f"std::{segments[1]}::{name}"
+        if crate.startswith("shoal") and by_name(name) in self.public_paths:
+            return self.public_paths[by_name(name)]
         if crate.startswith("shoal") or crate == "foca":
             raise UnnameableError("::".join(segments))
         return FOREIGN_PATHS.get("::".join(segments), f"{FOREIGN_CRATES.get(crate, crate)}::{name}")

@@ -47,7 +47,10 @@ class Item:
 
     def definition_of(self, item_id: int) -> Definition:
         """Where an item of any crate that this one refers to is defined."""
-        summary = self.crate["paths"][str(item_id)]
+        summary = self.crate["paths"].get(str(item_id))
+        if summary is None:
+            # Rustdoc omits the items of a hidden module, even those that a visible module exports.
+            return (self.child(self.crate["root"]).name, str(item_id)), "hidden"
         return tuple(summary["path"]), summary["kind"]
 
 
