@@ -5,6 +5,7 @@
 
 use super::{KeyMaterial, ServiceName};
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -84,13 +85,16 @@ pub struct ProtectRule {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Protection {
     rules: Vec<ProtectRule>,
+    /// The position of each pattern's rule.
+    by_pattern: BTreeMap<String, usize>,
+    longest_pattern: usize,
     keys: Vec<ServiceKey>,
 }
 
 impl Protection {
     /// Has no rule yet. Of several keys that may sign an instance, the first does.
     pub const fn new(keys: Vec<ServiceKey>) -> Self {
-        Self { rules: Vec::new(), keys }
+        Self { rules: Vec::new(), by_pattern: BTreeMap::new(), longest_pattern: 0, keys }
     }
 
     /// The error begins with `services` or `keys`. It never repeats a key, which may be a private one.
@@ -116,7 +120,7 @@ impl Protection {
                      .,?@~| (a name with dots is protected by its last part)"
                 ));
             }
-            if self.rules.iter().any(|rule| rule.services.contains(pattern)) {
+            if self.by_pattern.contains_key(pattern) {
                 return Err(format!(
                     "services has {pattern:?}, and so has an earlier rule: expected one rule with all its keys"
                 ));
@@ -132,6 +136,10 @@ impl Protection {
             })
         };
         let keys = keys.iter().zip(1..).map(parse).collect::<Result<_, _>>()?;
+        for pattern in &services {
+            self.by_pattern.insert(pattern.clone(), self.rules.len());
+            self.longest_pattern = self.longest_pattern.max(pattern.len());
+        }
         self.rules.push(ProtectRule { services, keys, enforce, trust_links });
         Ok(())
     }
@@ -159,13 +167,13 @@ impl Protection {
 
     /// The exact name wins, and then the longest prefix.
     fn rule_of_label(&self, label: &str) -> Option<&ProtectRule> {
-        let patterns =
-            self.rules.iter().flat_map(|rule| rule.services.iter().map(move |pattern| (pattern, rule)));
-        let matching = patterns.filter(|(pattern, _)| match pattern.strip_suffix('*') {
-            Some(prefix) => label.starts_with(prefix),
-            None => label == *pattern,
-        });
-        matching.max_by_key(|(pattern, _)| (!pattern.ends_with('*'), pattern.len())).map(|(_, rule)| rule)
+        let exact = if label.ends_with('*') { None } else { self.by_pattern.get(label) };
+        // A lookup's name can be far longer than any pattern.
+        let mut prefixes =
+            (0..=label.len().min(self.longest_pattern)).rev().filter_map(|end| label.get(..end));
+        let position =
+            exact.or_else(|| prefixes.find_map(|prefix| self.by_pattern.get(&format!("{prefix}*"))))?;
+        Some(&self.rules[*position])
     }
 
     /// The keys that may sign an instance with this name. `None` if it is not protected.
@@ -228,6 +236,27 @@ mod tests {
         assert_eq!(protection.allowed_keys("kafka-ui"), Some(vec![keys[1]]));
         assert_eq!(protection.allowed_keys("kafka|passing"), Some(Vec::new()), "two rules apply");
         assert_eq!(protection.allowed_keys("kafka.web"), None);
+    }
+
+    proptest::proptest! {
+        #![proptest_config(shoal_testkit::cases(256))]
+
+        #[test]
+        fn index_finds_the_same_rule_as_a_search_of_all_patterns(
+            patterns in proptest::collection::btree_set("[aé]{1,3}|[aé]{0,3}\\*", 1..8),
+            label in "[aé*]{0,4}",
+        ) {
+            let mut protection = Protection::default();
+            for pattern in &patterns {
+                protection.add_rule(std::slice::from_ref(pattern), &[], true, None).expect("valid");
+            }
+            let matching = patterns.iter().filter(|pattern| match pattern.strip_suffix('*') {
+                Some(prefix) => label.starts_with(prefix),
+                None => label == **pattern,
+            });
+            let expected = matching.max_by_key(|pattern| (!pattern.ends_with('*'), pattern.len()));
+            assert_eq!(protection.rule_of_label(&label).map(|rule| &rule.services[0]), expected);
+        }
     }
 
     #[test]
