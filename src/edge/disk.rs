@@ -40,6 +40,9 @@ pub(crate) enum OpenMode {
 /// A file system. Nothing is durable before it is synced: neither the content of a file, nor its name.
 pub(crate) trait HostDisk: Sync {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>>;
+    /// Opens an existing file for reading and writing, if it is no link and only this user can access it.
+    #[cfg(feature = "agent")]
+    fn open_private(&self, path: &Path) -> io::Result<Box<dyn DiskFile>>;
     fn size(&self, path: &Path) -> io::Result<u64>;
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn remove(&self, path: &Path) -> io::Result<()>;
@@ -98,6 +101,18 @@ impl HostDisk for SystemDisk {
             OpenMode::CreatePrivate => options.write(true).create_new(true).mode(0o600),
         };
         Ok(Box::new(options.custom_flags(NO_WAITING).open(path)?))
+    }
+
+    #[cfg(feature = "agent")]
+    fn open_private(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        let flags = NO_WAITING | nix::fcntl::OFlag::O_NOFOLLOW.bits();
+        let file = File::options().read(true).write(true).custom_flags(flags).open(path)?;
+        let about = file.metadata()?;
+        let is_own = about.uid() == nix::unistd::geteuid().as_raw() && about.nlink() == 1;
+        if !about.is_file() || !is_own || about.mode() & 0o077 != 0 {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        Ok(Box::new(file))
     }
 
     fn size(&self, path: &Path) -> io::Result<u64> {

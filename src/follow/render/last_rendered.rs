@@ -5,11 +5,15 @@
 //!
 //! The data counts only while the output file has the text that was rendered from it. So after a crash between the two writes,
 //! a downgrade or an operator's edit, the data is missing rather than wrong, and the whole output file stays.
+//!
+//! The data is about twelve times as large as a typical output, so a large file is [patched](super::patched_file) instead of
+//! rewritten. Version 0.5.0 cannot parse a patched file, and treats its data as missing.
 
 use super::gaps::CatalogGaps;
+use super::patched_file;
 use super::table::{TemplateData, TemplateInstance, TemplateTopic};
 use super::target::{self, beside, place_of};
-use crate::edge::disk::{OpenMode, disk};
+use crate::edge::disk::disk;
 use crate::model::SINGLE_WRITER_KEY;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -33,7 +37,7 @@ impl LastRendered {
     pub(super) fn load(out: &Path) -> Self {
         let read = || -> io::Result<Self> {
             let saved: SavedRendering<Vec<(TemplateTopic, TemplateData)>> =
-                serde_json::from_slice(&target::read(&file_of(out))?)?;
+                serde_json::from_str(&patched_file::read(&file_of(out))?)?;
             let mut topics = BTreeMap::new();
             if saved.text_hash == xxh3_64(&target::read(out)?) {
                 topics.extend(saved.topics);
@@ -109,8 +113,8 @@ fn has_single_writer(row: &TemplateInstance) -> bool {
 }
 
 /// The content to [`save`] for a `text` that was rendered from `topics`.
-pub(super) fn encode(text: &str, topics: &[(&TemplateTopic, &TemplateData)]) -> Vec<u8> {
-    serde_json::to_vec(&SavedRendering { text_hash: xxh3_64(text.as_bytes()), topics })
+pub(super) fn encode(text: &str, topics: &[(&TemplateTopic, &TemplateData)]) -> String {
+    serde_json::to_string(&SavedRendering { text_hash: xxh3_64(text.as_bytes()), topics })
         .expect("all keys of maps are strings")
 }
 
@@ -119,22 +123,9 @@ pub(super) fn exists(out: &Path) -> bool {
 }
 
 /// Saves `content` durably, unless it is unchanged. The file is private, because it has metadata that the output may omit.
-pub(super) fn save(out: &Path, content: &[u8]) -> Result<(), String> {
+pub(super) fn save(out: &Path, content: &str) -> Result<(), String> {
     let path = file_of(out);
-    if target::read(&path).is_ok_and(|saved| saved == content) {
-        return Ok(());
-    }
-    let write = || -> io::Result<()> {
-        match disk().remove(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let mut file = disk().open(&path, OpenMode::CreatePrivate)?;
-        file.write_all(content)?;
-        file.sync()?;
-        disk().sync_dir(&std::path::absolute(&path)?.with_file_name(""))
-    };
-    write().map_err(|error| {
+    patched_file::save(&path, content).map_err(|error| {
         format!(
             "{} cannot be written, so {} will stay unchanged whenever the agent is cut off: {error}",
             path.display(),

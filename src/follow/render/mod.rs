@@ -15,6 +15,7 @@ mod gaps;
 mod last_rendered;
 mod lists;
 mod message;
+mod patched_file;
 mod pending;
 mod presence;
 mod process;

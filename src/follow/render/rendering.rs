@@ -24,7 +24,7 @@ pub(super) struct Rendering {
     /// The rows of the catalog that are not in the text, with the reasons.
     pub(super) left_out: Vec<String>,
     /// For [`last_rendered::save`].
-    pub(super) data: Vec<u8>,
+    pub(super) data: String,
     /// A name such as `web@eu` that is empty only because no such link has been seen.
     pub(super) awaited_link: Option<String>,
     /// The topics that the agent does not know, with and without saved rows.

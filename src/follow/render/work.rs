@@ -54,7 +54,7 @@ pub(super) struct Work {
     /// Error messages about the files of this pass that were written despite a gap.
     incomplete: Vec<String>,
     /// The files of this pass with their data, which is saved after `--exec` so that it does not delay the command.
-    unsaved: Vec<(PathBuf, Vec<u8>)>,
+    unsaved: Vec<(PathBuf, String)>,
     /// The files that did not exist and were rendered without the whole catalog, by their number in the plan.
     provisional: BTreeSet<usize>,
     /// Whether the last pass rendered every template.

@@ -277,6 +277,10 @@ impl HostDisk for ProcessDisk {
         Ok(Box::new(file))
     }
 
+    fn open_private(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        self.open(path, OpenMode::Write)
+    }
+
     fn size(&self, path: &Path) -> io::Result<u64> {
         self.open(path, OpenMode::Read)?.size()
     }
