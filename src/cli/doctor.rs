@@ -17,6 +17,7 @@ use crate::doctor::judge::{
     self, ConsulServerFacts, Facts, PoolFacts, RefusalFacts, SocketPermissions, XdsFacts,
 };
 use crate::doctor::key_census::KeyCensus;
+use crate::doctor::loopback;
 use crate::doctor::offline;
 use crate::doctor::resolver::ResolverFacts;
 use crate::model::{Examination, NetworkFacts, RestartForecast};
@@ -184,7 +185,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         && args.node.is_none()
         && let Ok(own) = e.advertised.parse::<SocketAddr>()
     {
-        report.findings.extend(connections::loopback_only(&client, own.ip()).await?);
+        report.findings.extend(loopback::loopback_only(&client, own.ip()).await?);
         report.sort();
     }
     let head = json!({"node": e.node, "cluster": e.cluster, "version": e.version, "examined": e.links.len()});

@@ -1,21 +1,18 @@
 //! Tries the addresses that callers get. A check proves only that its own target answers, which is often loopback.
 
 use super::finding::{DoctorFinding, DoctorReport, Severity};
-use crate::client::{Client, Endpoint, Error, Health, Instance, Query};
-use crate::edge::{Knock, knock};
+use crate::client::{Client, Endpoint, Error, Instance, Query};
+use crate::edge::Knock;
 use crate::model::{CheckStatus, HANDSHAKE_ONLY, PORT_CHECK_KEY};
 use crate::view::SERF_HEALTH;
 use futures_util::{StreamExt as _, stream};
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// For the handshake, and again for a sign of life. It allows one lost SYN.
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// A connection within this host succeeds or is refused at once.
-const LOCAL_WAIT_MAX: Duration = Duration::from_millis(200);
 const CONCURRENT_MAX: usize = 128;
 
 #[derive(Debug)]
@@ -148,37 +145,4 @@ async fn examine_excluded(Instance { node, service, .. }: &Instance) -> DoctorFi
         }
     };
     finding.seen(format!("{} {}", Endpoint::join(address, service.port), outcome.describe()))
-}
-
-/// Finds the usable instances of this host whose port is open only on loopback. `node` is the agent's address.
-pub(crate) async fn loopback_only(client: &Client, node: IpAddr) -> Result<Vec<DoctorFinding>, Error> {
-    let (services, checks) = (client.local_services().await?, client.local_checks().await?);
-    let attempts = services.values().map(async |service| {
-        let ip = if service.address.is_empty() { node } else { service.address.parse().ok()? };
-        let own: Vec<_> = checks
-            .values()
-            .filter(|check| check.service_id.is_empty() || check.service_id == service.id)
-            .cloned()
-            .collect();
-        if Health::of(&own) > Health::Warning || !listens_only_on_loopback(ip, service.port).await {
-            return None;
-        }
-        let finding = DoctorFinding::new("listens_on_loopback", Severity::Warning, &service.id)
-            .seen(format!("port {} accepts connections on loopback, but refuses them at {ip}", service.port))
-            .means("the instance passes, but callers get an address at which it does not listen")
-            .remedy(format!("make the server listen on {ip} or on all addresses"));
-        Some(finding)
-    });
-    Ok(stream::iter(attempts).buffered(CONCURRENT_MAX).filter_map(std::future::ready).collect().await)
-}
-
-async fn listens_only_on_loopback(ip: IpAddr, port: u16) -> bool {
-    // Only an address of this host can be bound. The command may run in a container, or the instance elsewhere.
-    if port == 0 || UdpSocket::bind((ip, 0)).is_err() {
-        return false;
-    }
-    let connect = async |ip: IpAddr| timeout(LOCAL_WAIT_MAX, knock((ip, port).into())).await?;
-    connect(ip).await.is_err_and(|error: io::Error| error.kind() == ErrorKind::ConnectionRefused)
-        && (connect(Ipv4Addr::LOCALHOST.into()).await.is_ok()
-            || connect(Ipv6Addr::LOCALHOST.into()).await.is_ok())
 }

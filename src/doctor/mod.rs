@@ -6,5 +6,6 @@ pub(crate) mod finding;
 pub(crate) mod judge;
 pub(crate) mod key_census;
 pub(crate) mod key_report;
+pub(crate) mod loopback;
 pub(crate) mod offline;
 pub(crate) mod resolver;

@@ -1,8 +1,9 @@
-//! Tells whether a TCP port's server is gone or hangs, without a new descriptor, port or process.
+//! Tells where TCP servers listen and whether they hang, without a connection and without a new descriptor, port or process.
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Seek as _};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -40,15 +41,27 @@ impl TcpListeners {
         self.queues().and_then(|queues| queues.get(&port).copied()).unwrap_or(0)
     }
 
+    /// The address of each listener. `None` if they are unknown.
+    #[cfg(feature = "agent")]
+    pub(crate) fn addresses(&self) -> Option<Vec<SocketAddr>> {
+        Some(self.read()?.into_iter().map(|(address, _)| address).collect())
+    }
+
     fn queues(&mut self) -> Option<&BTreeMap<u16, u64>> {
         if self.reading.as_ref().is_none_or(|(at, _)| at.elapsed() >= READING_LASTS) {
-            self.reading = self.read().map(|ports| (Instant::now(), ports));
+            self.reading = None;
+            let mut queues = BTreeMap::new();
+            for (address, waiting) in self.read()? {
+                *queues.entry(address.port()).or_default() += waiting;
+            }
+            self.reading = Some((Instant::now(), queues));
         }
         self.reading.as_ref().map(|(_, queues)| queues)
     }
 
-    fn read(&self) -> Option<BTreeMap<u16, u64>> {
-        let mut ports = BTreeMap::new();
+    /// Each listener, with the connections that it has not accepted yet.
+    fn read(&self) -> Option<Vec<(SocketAddr, u64)>> {
+        let mut listeners = Vec::new();
         for mut table in &self.tables {
             table.rewind().ok()?;
             for line in BufReader::new(table).lines().skip(1) {
@@ -59,11 +72,24 @@ impl TcpListeners {
                 if state != LISTEN {
                     break;
                 }
-                let port = u16::from_str_radix(address.split_once(':')?.1, 16).ok()?;
-                *ports.entry(port).or_default() +=
-                    u64::from_str_radix(columns.next()?.split_once(':')?.1, 16).ok()?;
+                let waiting = u64::from_str_radix(columns.next()?.split_once(':')?.1, 16).ok()?;
+                listeners.push((parse_address(address)?, waiting));
             }
         }
-        Some(ports)
+        Some(listeners)
     }
+}
+
+/// The kernel prints an address as 32-bit words in the host's byte order.
+fn parse_address(text: &str) -> Option<SocketAddr> {
+    let (ip, port) = text.split_once(':')?;
+    let mut bytes = Vec::new();
+    for start in (0..ip.len()).step_by(8) {
+        bytes.extend(u32::from_str_radix(ip.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
+    }
+    let ip = match <[u8; 4]>::try_from(bytes) {
+        Ok(v4) => IpAddr::from(v4),
+        Err(bytes) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?),
+    };
+    Some(SocketAddr::new(ip.to_canonical(), u16::from_str_radix(port, 16).ok()?))
 }
