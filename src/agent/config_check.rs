@@ -99,7 +99,7 @@ fn check_files(args: &AgentArgs, out: &mut dyn Write, err: &mut dyn Write) -> Op
 }
 
 fn write_warning(err: &mut dyn Write, warning: &str) {
-    let _ = writeln!(err, "shoal: warning: {}", visible(warning));
+    let _ = writeln!(err, "shoal: warning: {}", visible(&crate::model::abridged(warning)));
 }
 
 /// Prints the plan as a comment. Returns why a restart is dangerous, if it is.

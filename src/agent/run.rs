@@ -21,7 +21,7 @@ use super::systemd::notify;
 use crate::api::Api;
 use crate::api::request::{Request, RequestError};
 use crate::edge::task;
-use crate::model::{visible, without_keys};
+use crate::model::{abridged, visible, without_keys};
 use crate::node::Ended;
 use sd_notify::NotifyState;
 use std::convert::Infallible;
@@ -67,7 +67,7 @@ where
 
 /// Writes an error. If standard error is closed, only the exit code reports it.
 pub(super) fn write_error(err: &mut dyn Write, error: &dyn std::fmt::Display) {
-    let _ = writeln!(err, "shoal: error: {}", visible(&without_keys(&error.to_string())));
+    let _ = writeln!(err, "shoal: error: {}", visible(&abridged(&without_keys(&error.to_string()))));
 }
 
 fn start_and_wait(

@@ -1,6 +1,6 @@
 use super::failure::CliFailure;
 use super::table::{Shorten, TextTable, cut_end};
-use crate::model::{visible, visible_json};
+use crate::model::{abridged, visible, visible_json, without_keys};
 use serde::Serialize;
 use std::fmt::Display;
 use std::io::Write;
@@ -140,6 +140,6 @@ impl<'a> Output<'a> {
     /// Prints an error on standard error.
     pub(crate) fn error(&mut self, text: impl Display) {
         // A closed standard error must not change the exit code.
-        writeln!(self.err, "shoal: {}", visible(&crate::model::without_keys(&text.to_string()))).ok();
+        writeln!(self.err, "shoal: {}", visible(&abridged(&without_keys(&text.to_string())))).ok();
     }
 }

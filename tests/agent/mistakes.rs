@@ -93,6 +93,54 @@ fn no_error_repeats_a_secret() {
 }
 
 #[test]
+fn no_error_repeats_more_than_a_line_of_an_oversized_input() {
+    let files = [
+        ("a.toml", "[[protect]]\nservices = ['INPUT']\nkeys = []"),
+        ("a.toml", "[[service]]\nname = 'INPUT'"),
+        ("a.toml", "[[service]]\nname = 'a'\nport = 'INPUT'"),
+        ("a.toml", "[[service]]\nname = 'a'\n'INPUT' = 1"),
+        ("a.toml", "[[link]]\ncluster = 'INPUT'"),
+        ("a.toml", "[[template]]\nfiles = ['INPUT']"),
+        ("a.toml", "[tag]\na = 'INPUT'"),
+        ("a.toml", "'INPUT' = 1"),
+        ("a.toml", "node = INPUT"),
+        ("a.toml", "node = \"\"\"INPUT\"\"\""),
+        ("a.toml", "profile = 'INPUT'"),
+        ("a.json", r#"{"service": {"name": "a", "check": {"ttl": "INPUT"}}}"#),
+        ("a.hcl", r#"service { name = "a" port = "INPUT" }"#),
+    ];
+    let bodies = [
+        r#"{"Name": "INPUT"}"#,
+        r#"{"Name": "a", "Port": "INPUT"}"#,
+        r#"{"Name": "a", "INPUT": 1}"#,
+        r#"{"Name": "a", "Meta": {"INPUT": "a"}}"#,
+        r#"{"Name": "a", "PortCheck": "INPUT"}"#,
+        r#"{"Name": "a", "Check": {"TTL": "INPUT"}}"#,
+    ];
+    let place = Place::new();
+    let agent = place.start("a", &[]);
+    let socket = agent.socket().display().to_string();
+    for unit in ["Z", "Zä ", "Z\n"] {
+        let input = unit.repeat(20_000);
+        let mut said: Vec<(&str, String)> = Vec::new();
+        for (name, text) in files {
+            said.push((text, errors_of_file(name, &text.replace("INPUT", &input))));
+        }
+        for body in bodies {
+            let answer = agent.put("/v1/agent/service/register", &body.replace("INPUT", &input));
+            assert_eq!(answer.status, 400, "{body}");
+            said.push((body, answer.body));
+        }
+        for line in ["register INPUT", "register a --weight INPUT", "deregister INPUT", "INPUT"] {
+            let words = line.split(' ').map(|word| if word == "INPUT" { &input } else { word });
+            said.push((line, errors(&place, &words.chain(["--socket", &socket]).collect::<Vec<_>>())));
+        }
+        let repeated = said.iter().map(|(case, text)| (case, text.matches('Z').count()));
+        assert_eq!(repeated.filter(|(_, count)| *count > 320).collect::<Vec<_>>(), [], "{unit:?}");
+    }
+}
+
+#[test]
 fn request_body_saved_as_a_file_is_left_out_and_empty_files_are_empty() {
     for (name, text) in [
         ("a.json", r#"{"Kind": "", "Name": "a", "Check": {"Name": "c", "TTL": "1s"}}"#),

@@ -1,7 +1,7 @@
 //! Why a configuration was rejected, in words that repeat no secret.
 
 use super::{Origin, Remark};
-use crate::model::{names_secret, without_keys};
+use crate::model::{abridged, names_secret, without_keys};
 use std::path::PathBuf;
 
 /// Why a configuration was rejected.
@@ -71,9 +71,9 @@ pub enum ConfigFault {
 }
 
 impl ConfigFault {
-    /// Hides keys wherever they were typed, and the values of unknown settings such as `token`.
+    /// Hides keys wherever they were typed, and the values of unknown settings such as `token`. Shortens oversized values.
     pub(super) fn without_secrets(mut self) -> Self {
-        let hide = |text: &mut String| *text = without_keys(text);
+        let hide = |text: &mut String| *text = abridged(&without_keys(text));
         match &mut self {
             Self::UnknownKey { key, value, .. } if names_secret(key) => {
                 hide(key);

@@ -3,6 +3,7 @@
 use super::refusals::RefusalNote;
 use crate::api::access::AccessDenial;
 use crate::definition::{Invalid, InvalidKind};
+use crate::model::abridged;
 use axum::body::Body;
 use http::header::{self, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
@@ -20,7 +21,7 @@ pub(crate) struct Failure {
 
 impl Failure {
     pub(crate) fn new(status: StatusCode, text: impl Into<String>) -> Self {
-        Self { status, text: text.into() }
+        Self { status, text: abridged(&text.into()) }
     }
 
     /// 400: the request is invalid.

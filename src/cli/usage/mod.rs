@@ -48,7 +48,7 @@ pub fn parse<P: Parser>(
     })
 }
 
-/// Errors repeat the argument that they reject, which may be a key or a URL with a password.
+/// Errors repeat the argument that they reject, which may be a key, a URL with a password, or oversized.
 pub(super) fn without_secrets(text: &str) -> String {
-    crate::model::without_keys(&crate::model::without_passwords(text))
+    crate::model::abridged(&crate::model::without_keys(&crate::model::without_passwords(text)))
 }

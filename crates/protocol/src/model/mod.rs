@@ -105,6 +105,8 @@ pub use service_health::{HealthReport, ServiceHealth};
 pub use shoal_types::{ALL_INSTANCES_KEY, PRIORITY_KEY, SINGLE_WRITER_KEY};
 #[doc(hidden)]
 pub use tagged_urls::{is_url, tagged_urls};
+#[doc(hidden)]
+pub use text::abridged;
 pub use text::{is_hidden, visible, visible_json, visible_line};
 pub use text_rules::{TextError, fault_in_dns, is_host, is_line, is_loopback};
 pub use time::Instant;

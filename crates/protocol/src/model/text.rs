@@ -7,6 +7,13 @@
 
 use std::borrow::Cow;
 
+/// A word or quoted string in a message may have this many bytes, which is enough for real paths and URLs.
+const VALUE_BYTES_MAX: usize = 256;
+/// A line of a message may have this many bytes. The longest of Shoal's own lists every setting.
+const LINE_BYTES_MAX: usize = 2_048;
+/// A whole message may have this many bytes, which leaves room for the 4 KiB that are kept of a command's output.
+const MESSAGE_BYTES_MAX: usize = 8_192;
+
 /// Whether `c` affects how text is displayed without being visible itself: control characters, bidirectional
 /// controls, and characters without width or ink.
 pub fn is_hidden(c: char) -> bool {
@@ -46,6 +53,48 @@ pub fn visible_json(json: &str) -> Cow<'_, str> {
     })
 }
 
+/// Shortens the oversized input that an error message repeats. Hide secrets first, because half of one is hard to recognise.
+///
+/// Hundreds of messages quote their input, so this works on the finished text, in the few places where messages leave the program.
+pub fn abridged(message: &str) -> String {
+    let mut short = String::new();
+    for mut rest in message.split_inclusive('\n') {
+        let mut line = String::new();
+        while !rest.is_empty() {
+            let (value, after) = rest.split_at(first_value_length(rest));
+            line += &without_middle(value, VALUE_BYTES_MAX, 60, 20);
+            rest = after;
+        }
+        // An input with spaces and without quotes has no visible end. What was expected comes last.
+        short += &without_middle(&line, LINE_BYTES_MAX, 120, 200);
+    }
+    without_middle(&short, MESSAGE_BYTES_MAX, 120, 200).into_owned()
+}
+
+/// The bytes of the quoted string, word or space at the start of a text that is not empty.
+fn first_value_length(text: &str) -> usize {
+    if let Some(inside) = text.strip_prefix('"') {
+        let mut is_escaped = false;
+        for (at, byte) in inside.bytes().enumerate() {
+            if byte == b'"' && !is_escaped {
+                return at + 2;
+            }
+            is_escaped = byte == b'\\' && !is_escaped;
+        }
+    }
+    text.find([' ', '\n']).unwrap_or(text.len()).max(1)
+}
+
+/// Keeps only the first `head` and the last `tail` bytes of a text that exceeds `max`.
+fn without_middle(text: &str, max: usize, head: usize, tail: usize) -> Cow<'_, str> {
+    if text.len() <= max {
+        return Cow::Borrowed(text);
+    }
+    let head = (0..=head).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0);
+    let tail = (text.len() - tail..text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
+    Cow::Owned(format!("{}[{} bytes omitted]{}", &text[..head], tail - head, &text[tail..]))
+}
+
 /// Escapes hidden characters, except those in `stay`.
 fn escaped<'a>(text: &'a str, stay: &[char], escape: impl Fn(&mut String, char)) -> Cow<'a, str> {
     // Most text is printable ASCII and needs no copy.
@@ -70,6 +119,22 @@ mod tests {
     use super::*;
 
     const HOSTILE: &str = "a\u{1b}[2J\u{7f}\u{9b}31m\u{202e}b\u{200b}\u{2066}\u{e0041}\r";
+
+    proptest::proptest! {
+        #![proptest_config(shoal_testkit::cases(256))]
+
+        #[test]
+        fn abridged_message_keeps_its_ends_and_little_of_the_input(unit in "[aä\" \\\\]{1,6}", count in 3_000..9_000usize) {
+            let input = unit.repeat(count);
+            for message in [format!("name {input:?}: expected less"), format!("name {input} : expected less")] {
+                let short = abridged(&message);
+                assert!(short.starts_with("name ") && short.ends_with(": expected less"), "{short}");
+                assert!(short.len() < 400, "{short}");
+            }
+            let usual = format!("name {unit:?}: expected more\n{unit}");
+            assert_eq!(abridged(&usual), usual);
+        }
+    }
 
     #[test]
     fn hidden_characters_become_escapes() {
