@@ -305,6 +305,12 @@ impl Mirror {
         self.builder.lost_primaries()
     }
 
+    /// See [`ViewBuilder::outages`].
+    #[doc(hidden)]
+    pub const fn outages(&self) -> &crate::view::OutageOrigins {
+        self.builder.outages()
+    }
+
     /// Sets the keys that the agent has failed to save.
     #[doc(hidden)]
     pub fn unsaved_keys(&mut self, keys: &[crate::model::KeyId]) {

@@ -12,6 +12,7 @@ mod instances;
 mod known;
 mod nodes;
 mod observations;
+mod outages;
 mod protection;
 mod unhealthy;
 mod values;
@@ -32,6 +33,7 @@ use crate::model::{
 pub(super) use agents::AgentState;
 use arc_swap::ArcSwap;
 use known::OwnerState;
+pub use outages::{OutageOrigin, OutageOrigins};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -53,6 +55,7 @@ pub struct ViewBuilder {
     failed: BTreeSet<Folded>,
     /// `None` if vanished services are ignored.
     removals: Option<vanished::InstanceRemovals>,
+    outages: outages::OutageMemory,
     shared: Arc<ArcSwap<View>>,
     wake: watch::Sender<u64>,
     catalog_state: watch::Sender<CatalogState>,
@@ -90,6 +93,7 @@ impl ViewBuilder {
             limit: WithdrawalLimit::default(),
             hosts: census::HostCounts::default(),
             failed: BTreeSet::new(),
+            outages: outages::OutageMemory::default(),
             removals: Some(vanished::InstanceRemovals::default()),
             shared,
             wake,

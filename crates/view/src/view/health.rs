@@ -15,6 +15,9 @@ use std::sync::Arc;
 /// How long a service counts as vanished, in milliseconds. That is long enough to page somebody, and short enough that a retired
 /// service needs no cleanup.
 pub const VANISHED_FOR_MS: u64 = 3_600_000;
+/// The first word of the reason with which `docs/autoscaling.md` drains a host that is about to be deleted. Apart from that word,
+/// peers see the same events as for the reboot of a drained host.
+const SCALE_IN_REASON: &str = "scale-in";
 /// Instances that the reason of a conflict names.
 const NAMED_MAX: usize = 4;
 
@@ -77,6 +80,8 @@ impl InstanceStanding {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct StandingCounts {
     all: [u32; STANDINGS.len()],
+    /// The drained instances that will not come back.
+    scaled_in: u32,
     /// Priority 0 has a field of its own, so that most services need no allocation.
     zero: PriorityCount,
     /// The other registered priorities, in ascending order.
@@ -96,6 +101,9 @@ impl StandingCounts {
         let standing = InstanceStanding::of(node, instance);
         let apply = |count: &mut u32| *count = count.wrapping_add_signed(change);
         apply(&mut self.all[standing as usize]);
+        if standing == InstanceStanding::Drained && is_scaled_in(node, instance) {
+            apply(&mut self.scaled_in);
+        }
         let level = self.level_mut(instance.record.priority());
         apply(&mut level.registered);
         if standing.is_usable() {
@@ -144,11 +152,12 @@ impl StandingCounts {
     }
 
     pub(super) fn are_all_drained(&self) -> bool {
-        self.instances() > 0 && self.instances() == self.drained()
+        self.instances() > 0 && self.instances() == self.of(InstanceStanding::Drained)
     }
 
-    pub(super) const fn drained(&self) -> u32 {
-        self.of(InstanceStanding::Drained)
+    /// Whether an undrained instance is on a failed host, or all instances are being scaled in.
+    pub(super) fn has_lost_hosts(&self) -> bool {
+        self.of(InstanceStanding::HostFailed) > 0 || self.scaled_in == self.instances()
     }
 
     /// With a single writer, all other instances are expected to fail their check.
@@ -282,6 +291,20 @@ impl View {
                 .is_some_and(|service| service.standings.usable() > 0 && service.standings.zero.usable == 0)
     }
 
+    /// Whether an instance of the service was usable in the `earlier` view, and is now drained for maintenance.
+    pub(super) fn has_drained_usable_instance(&self, service: &str, earlier: &Self) -> bool {
+        let is_drained = |name: &str, id: &str| {
+            let Some(node) = self.node(name) else { return false };
+            node.instances.get(id).is_some_and(|instance| {
+                InstanceStanding::of(node, instance) == InstanceStanding::Drained
+                    && !is_scaled_in(node, instance)
+            })
+        };
+        earlier.instances_of(service).any(|(node, instance)| {
+            InstanceStanding::of(node, instance).is_usable() && is_drained(&node.folded, instance.record.id())
+        })
+    }
+
     pub(super) fn writer_of(&self, service: &str) -> String {
         self.named_instances(service, InstanceStanding::is_usable)
     }
@@ -354,6 +377,14 @@ impl View {
             ServiceHealth::Healthy | ServiceHealth::Degraded => counts.to_string(),
         }
     }
+}
+
+fn is_scaled_in(node: &Node, instance: &Instance) -> bool {
+    let mut checks = node.checks.values().chain(instance.checks.values());
+    checks.any(|check| {
+        check.health() == Health::Maintenance
+            && check.record.read().notes.split([' ', ':', ',']).next() == Some(SCALE_IN_REASON)
+    })
 }
 
 /// A warning excludes an instance only through the veto of a single writer.

@@ -131,7 +131,7 @@ pub const METRICS: &[Metric] = &[
     gauge("shoal_catalog_checks", "checks", "Checks in the catalog."),
     gauge("shoal_services", "services", "Services in each state of health, as this agent sees them.").by(&["health"]),
     gauge("shoal_service_health", "state", "1 for the health of a service, as this agent sees it. Covers the services that service_metrics selects, and all that are not healthy.").by(&["service", "health"]),
-    gauge("shoal_service_maintenance", "state", "1 if every instance of a service is in maintenance, or was when its host shut down. Absent otherwise.").by(&["service"]),
+    gauge("shoal_service_maintenance", "state", "1 if a drain took away the last usable instance of a service, and all its instances are in maintenance. Absent otherwise.").by(&["service"]),
     counter("shoal_service_unavailable_seconds_total", "seconds", "Time in which lookups at this agent had no instance, because of `failure` or `maintenance`. Covers the services that service_metrics selects, and others for an hour after an outage.").by(&["service", "cause"]),
     gauge("shoal_service_instances", "instances", "Instances of a service in the whole cluster, by health, as this agent sees them. service_metrics selects the services.").by(&["service", "status"]),
     gauge("shoal_local_service_instances", "instances", "Instances of a service on this host, by health.").by(&["service", "status"]),

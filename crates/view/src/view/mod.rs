@@ -56,6 +56,8 @@ mod zones;
 
 pub use builder::{LastResorts, ViewBuilder, WITHDRAW_MAX};
 #[doc(hidden)]
+#[doc(hidden)]
+pub use builder::{OutageOrigin, OutageOrigins};
 pub use downtime::ServiceDowntime;
 #[doc(hidden)]
 pub use events::{EventName, Observation, ObservationScope, ReplacedRecord};

@@ -2,6 +2,7 @@
 
 mod health;
 mod kept;
+mod outages;
 
 use super::*;
 use crate::model::{

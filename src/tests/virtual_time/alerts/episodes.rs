@@ -41,6 +41,12 @@ pub(super) enum AlertEpisode {
     PowerCut,
     IsolatedClient,
     PacketLoss,
+    /// The host of `solo` dies, and an operator drains it so that it stays out when it boots. Then all other agents restart.
+    DrainedDeadHost,
+    /// The host of `solo` runs the manual's hook for a scale-in.
+    LastHostScaledIn,
+    /// All other agents restart during a [`Self::PatchNight`].
+    PatchNightWithRestarts,
 }
 
 pub(super) async fn register_services() {
@@ -78,6 +84,14 @@ impl AlertEpisode {
         Self::PacketLoss,
     ];
 
+    const RARE: [Self; 5] = [
+        Self::ForgottenMaintenance,
+        Self::FailedReload,
+        Self::DrainedDeadHost,
+        Self::LastHostScaledIn,
+        Self::PatchNightWithRestarts,
+    ];
+
     /// Six consecutive seeds cover every episode. Routine work comes first, so that no fault can excuse its alerts.
     pub(super) fn of_day(seed: u64) -> Vec<Self> {
         let rng = &mut seed::stream(seed, "day", 0);
@@ -86,16 +100,19 @@ impl AlertEpisode {
         for kinds in [Self::ROUTINE, Self::FAULTS] {
             episodes.extend([kinds[turn], *kinds.choose(rng).unwrap()]);
         }
-        episodes.extend([Self::ForgottenMaintenance, Self::FailedReload].get(turn));
+        episodes.extend(Self::RARE.get(turn));
         episodes
     }
 
     pub(super) fn is_fault(self) -> bool {
-        Self::FAULTS.contains(&self)
+        Self::FAULTS.contains(&self) || matches!(self, Self::DrainedDeadHost | Self::LastHostScaledIn)
     }
 
     pub(super) const fn drains_solo(self) -> bool {
-        matches!(self, Self::Maintenance | Self::PatchNight | Self::ForgottenMaintenance)
+        matches!(
+            self,
+            Self::Maintenance | Self::PatchNight | Self::PatchNightWithRestarts | Self::ForgottenMaintenance
+        )
     }
 
     pub(super) async fn run(self, day: &Rc<Day>, rng: &mut SmallRng) {
@@ -104,7 +121,29 @@ impl AlertEpisode {
         };
         let outage = |kind| DayAction::Outage(kind, OutageTiming::AtOnce);
         let lasts_s = rng.random_range(150..420);
+        let restart_others = async || {
+            for host in (0..HOSTS).map(HostId).filter(|host| *host != SOLO_HOST) {
+                sleep(Duration::from_secs(10)).await;
+                act(host, outage(OutageKind::Stop), 0).await;
+            }
+        };
         match self {
+            Self::DrainedDeadHost => {
+                let drain = format!("/v1/shoal/drains/h{}?force", SOLO_HOST.index());
+                let operator = async {
+                    sleep(Duration::from_secs(rng.random_range(20..120))).await;
+                    insist(CLIENT_HOST, &drain, &Value::Null).await;
+                    restart_others().await;
+                };
+                tokio::join!(act(SOLO_HOST, outage(OutageKind::PowerCut), lasts_s + 240), operator);
+                command(CLIENT_HOST, "DELETE", &drain, &Value::Null).await;
+            }
+            Self::LastHostScaledIn => {
+                insist(SOLO_HOST, "/v1/agent/maintenance?enable=true&reason=scale-in", &Value::Null).await;
+                sleep(Duration::from_secs(10)).await;
+                act(SOLO_HOST, outage(OutageKind::Leave), lasts_s).await;
+                insist(SOLO_HOST, "/v1/agent/maintenance?enable=false", &Value::Null).await;
+            }
             Self::Deployment | Self::RollingRestart => {
                 let action =
                     if self == Self::Deployment { DayAction::Deploy } else { outage(OutageKind::Stop) };
@@ -117,10 +156,15 @@ impl AlertEpisode {
             Self::ScaleIn => act(CLIENT_HOST, outage(OutageKind::Leave), lasts_s).await,
             Self::Maintenance => act(SOLO_HOST, DayAction::Drain(None), lasts_s).await,
             Self::ForgottenMaintenance => act(SOLO_HOST, DayAction::Drain(None), 33 * 60).await,
-            Self::PatchNight => {
+            Self::PatchNight | Self::PatchNightWithRestarts => {
+                let upgrade = async {
+                    if self == Self::PatchNightWithRestarts {
+                        restart_others().await;
+                    }
+                };
                 let reboot = async {
                     sleep(Duration::from_secs(rng.random_range(2..30))).await;
-                    act(SOLO_HOST, outage(OutageKind::Leave), lasts_s).await;
+                    tokio::join!(act(SOLO_HOST, outage(OutageKind::Leave), lasts_s), upgrade);
                 };
                 tokio::join!(act(SOLO_HOST, DayAction::Drain(None), lasts_s + 60), reboot);
             }

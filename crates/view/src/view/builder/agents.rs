@@ -51,6 +51,11 @@ impl AgentState {
         all.filter(|(_, trouble)| trouble.accepts_connections())
     }
 
+    fn accepts_connections_at(&self, port: Port) -> bool {
+        self.open_ports.as_ref().is_some_and(|open| open.contains_key(&port))
+            || self.quiet_ports().any(|(quiet, _)| *quiet == port)
+    }
+
     /// Whether another member has the address of this one, so that its instances are gone for good.
     fn is_replaced(&self) -> bool {
         self.open_ports.as_ref().is_some_and(|ports| ports.is_empty())
@@ -113,7 +118,7 @@ impl ViewBuilder {
         if state.status.is_live() || state.is_replaced() {
             self.limit.returned(name);
         } else if previous == CheckStatus::Passing {
-            self.keep_last_resorts(&node);
+            self.keep_last_resorts(&node, state);
         }
         if serf.record == node.serf.record && state.flapping == node.flapping {
             self.edit_node(name, |node| node.agent = state.clone());
@@ -132,15 +137,20 @@ impl ViewBuilder {
     }
 
     /// Keeps the instances of a failed node as a last resort whose withdrawal would take too many of their
-    /// service.
-    fn keep_last_resorts(&mut self, node: &Node) {
+    /// service. `state` is the agent's new state.
+    fn keep_last_resorts(&mut self, node: &Node, state: &AgentState) {
         if node.record.on_agent_failure() == OnAgentFailure::Critical {
             return;
         }
         let mut by_service: BTreeMap<Folded, Vec<&Arc<Instance>>> = BTreeMap::new();
         for instance in node.instances.values() {
-            // One that can be checked is judged by the check alone.
-            if instance.record.port_to_check(node.record.addr.ip()) == PortToCheck::None {
+            // One that can be checked is judged by the check alone. An open port shows that a UDP server speaks TCP too.
+            let is_unverified = match instance.record.port_to_check(node.record.addr.ip()) {
+                PortToCheck::Port(port) => instance.may_lack_tcp() && !state.accepts_connections_at(port),
+                PortToCheck::None => true,
+                PortToCheck::Forbidden => false,
+            };
+            if is_unverified {
                 by_service.entry(fold(instance.record.name())).or_default().push(instance);
             }
         }

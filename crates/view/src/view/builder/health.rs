@@ -2,7 +2,6 @@
 
 use super::ViewBuilder;
 use crate::model::MemberStatus;
-use crate::view::downtime::OutageCause;
 use crate::view::health::StandingCounts;
 use crate::view::table::{Folded, Instance, MemberView, Node};
 use crate::view::touched::Touched;
@@ -75,31 +74,6 @@ impl ViewBuilder {
             if unchanged.is_none() && !self.touched.contains(&Touched::Service(name.clone())) {
                 let stamp = self.stamp();
                 self.edit_service(&name, |service| service.silence_index = stamp);
-            }
-        }
-    }
-
-    /// Call this when the health of the touched services is up to date.
-    pub(super) fn update_downtime(&mut self, published: &View) {
-        let View { services, vanished, downtime, .. } = &mut self.next;
-        for touched in &self.touched {
-            let Touched::Service(name) = touched else { continue };
-            let was_planned = downtime.get(name).is_some_and(|downtime| downtime.is_in_maintenance());
-            let drained_before =
-                published.services.get(name).map_or(0, |service| service.standings.drained());
-            // Only a drain begins a planned outage. Losing the last serving instance can leave only drained ones too.
-            let is_planned = |counts: &StandingCounts| {
-                counts.are_all_drained() && (was_planned || counts.drained() > drained_before)
-            };
-            match services.get(name) {
-                Some(service) if service.health.is_available() => downtime.set(name, None),
-                Some(service) if is_planned(&service.standings) => {
-                    downtime.set(name, Some(OutageCause::Maintenance))
-                }
-                None if !vanished.contains_key(name) => downtime.remove(name),
-                // The reboot of a drained host is part of its maintenance.
-                None if was_planned => {}
-                Some(_) | None => downtime.set(name, Some(OutageCause::Failure)),
             }
         }
     }

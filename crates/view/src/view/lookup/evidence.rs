@@ -22,19 +22,21 @@ pub(in crate::view) struct Substitutes {
     pub(in crate::view) by_port: BTreeMap<Port, Substitute>,
     /// For all other instances, if the agent is back but keeps failing.
     pub(in crate::view) quarantined: Option<Substitute>,
-    /// For the instances with these IDs, which have no port that others could check.
+    /// For the instances with these IDs, which have no port that others could check over TCP.
     pub(in crate::view) uncheckable: Option<(BTreeSet<Box<str>>, Substitute)>,
 }
 
 impl Substitutes {
     pub(in crate::view) fn get(&self, node: &Node, instance: &Instance) -> Option<&Substitute> {
         let quarantined = self.quarantined.as_ref();
-        match (node.port_to_check(instance), &self.uncheckable) {
-            (PortToCheck::Port(port), _) => self.by_port.get(&port).or(quarantined),
-            (PortToCheck::None, Some((ids, kept))) if ids.contains(instance.record.id()) => {
-                quarantined.or(Some(kept))
-            }
-            (PortToCheck::None | PortToCheck::Forbidden, _) => quarantined,
+        let kept = match &self.uncheckable {
+            Some((ids, kept)) if ids.contains(instance.record.id()) => Some(kept),
+            Some(_) | None => None,
+        };
+        match node.port_to_check(instance) {
+            PortToCheck::Port(port) => self.by_port.get(&port).or(quarantined).or(kept),
+            PortToCheck::None => quarantined.or(kept),
+            PortToCheck::Forbidden => quarantined,
         }
     }
 }
@@ -46,6 +48,16 @@ pub(in crate::view) enum HostDoubt {
     None,
     Flapping,
     Silent,
+}
+
+impl Instance {
+    /// Whether its server may speak only UDP or SCTP, so that a refused TCP connection says nothing about it.
+    pub(in crate::view) fn may_lack_tcp(&self) -> bool {
+        let has_check =
+            |kinds: &[&str]| self.checks.values().any(|check| kinds.contains(&check.record.read().kind));
+        self.record.id_excludes_tcp()
+            || (has_check(&["udp"]) && !has_check(&["tcp", "http", "grpc", "h2ping"]))
+    }
 }
 
 impl Node {
@@ -67,11 +79,9 @@ impl Node {
             "its agent keeps failing, but the host answers"
         } else if self.accepts_connections() {
             "its agent is down or cut off, but the host answers"
-        } else if self
-            .instances
-            .values()
-            .any(|instance| matches!(self.port_to_check(instance), PortToCheck::Port(_)))
-        {
+        } else if self.instances.values().any(|instance| {
+            matches!(self.port_to_check(instance), PortToCheck::Port(_)) && !instance.may_lack_tcp()
+        }) {
             "the host is silent, or its checked ports are closed"
         } else {
             "its agent is down or cut off, and nobody checks whether the host answers"
@@ -83,7 +93,8 @@ impl Node {
     pub fn port_trouble(&self, instance: &Instance) -> Option<PortTrouble> {
         let troubles = self.agent.troubles.as_ref()?;
         let PortToCheck::Port(port) = self.port_to_check(instance) else { return None };
-        troubles.get(&port).copied()
+        let trouble = *troubles.get(&port)?;
+        (trouble.accepts_connections() || !instance.may_lack_tcp()).then_some(trouble)
     }
 
     /// Whether nothing shows that the instance still answers. Without a port that others can try, only its agent shows that.
