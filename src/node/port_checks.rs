@@ -21,6 +21,9 @@ const RETRANSMIT_AFTER: Duration = Duration::from_secs(1);
 const AT_ONCE_MAX: usize = 64;
 /// Connections of all checks that wait for a sign of life. Further ones check only the handshake.
 const WAITING_MAX: usize = 4_096;
+/// How long a local server has to respond to EOF. Deputies call a server hung after 7 s, and a server that merely closes idle
+/// connections a little sooner would miss their deadline now and then.
+const EOF_TEST_WAIT: Duration = Duration::from_secs(6);
 /// Results within this time are reported together.
 const TOGETHER: Duration = Duration::from_millis(10);
 
@@ -76,7 +79,8 @@ pub(super) async fn run<T: From<PortsFound>>(
                 (Ok((port, Ok(knock))), Some(slot)) => {
                     waiting.spawn(task::inherit(async move {
                         let _slot = slot;
-                        shows_life(knock, SocketAddr::new(addr, port)).await.then_some((port, PortSign::Alive))
+                        let is_alive = shows_life(knock, SocketAddr::new(addr, port), PortCheck::WAIT_MAX).await;
+                        is_alive.then_some((port, PortSign::Alive))
                     }));
                     Some((port, PortSign::Accepted))
                 }
@@ -127,13 +131,13 @@ async fn connect(addr: SocketAddr, is_reachable: impl Fn() -> bool + Send) -> io
     timeout(CONNECT_MAX, attempts).await?
 }
 
-/// Checks a single port.
+/// Whether the server at a single port responds soon enough for deputies.
 pub(super) async fn responds_to_eof(addr: SocketAddr) -> io::Result<bool> {
-    Ok(shows_life(connect(addr, || true).await?, addr).await)
+    Ok(shows_life(connect(addr, || true).await?, addr, EOF_TEST_WAIT).await)
 }
 
-async fn shows_life(knock: Knock, addr: SocketAddr) -> bool {
-    match timeout(PortCheck::WAIT_MAX, knock.await_response()).await {
+async fn shows_life(knock: Knock, addr: SocketAddr, within: Duration) -> bool {
+    match timeout(within, knock.await_response()).await {
         Ok(Ok(())) => true,
         // The kernel also resets the queued connections of a frozen server that is killed, but then the port is closed.
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionReset => {

@@ -34,6 +34,8 @@ pub(crate) const FILES: &[&str] = &[
     "vanished",
     "lost-primaries",
     "remote-drains",
+    "outages",
+    "ignores-eof",
 ];
 
 /// The subdirectory of a release with its [`outage_samples`].

@@ -1,112 +1,153 @@
 //! Finds the local servers that ignore EOF, so that port checks do not mistake them for frozen ones once this agent is down.
 //!
-//! A server is tried when its TCP check passes. All others that deputies may check are tried in rounds, while they are healthy.
-//! A server may still be starting, so the test is repeated at the 2nd, 4th, 8th... occasion, until it has responded once.
+//! Only servers whose [`UnaskedContact`] allows it are tested. A server has an *occasion* for a test when its TCP check passes,
+//! and in each round in which it is healthy. It may still be starting, so it is tested at the 1st, 2nd, 4th, 8th... occasion,
+//! until it has responded once.
+//!
+//! The silent ports are saved, because the next run may crash before its first round. A response is not saved, because another
+//! program may have the port by then.
 
 use super::jobs::BackgroundJobs;
 use crate::core::Agent;
 use crate::model::{
-    CheckId, CheckKind, CheckStatus, CheckTarget, EntryKey, HANDSHAKE_ONLY, HostPort, Instant,
-    OnAgentFailure, PORT_CHECK_KEY, PackedService, Port, PortToCheck,
+    CheckId, CheckKind, CheckStatus, CheckTarget, ContactablePorts, HostPort, Instant, PackedService, Port,
+    ServiceRecord, UnaskedContact,
 };
+use crate::node::persist::{CacheFile, PortsIgnoringEof};
 use crate::wire::port_report::handshake_key;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 const ROUND_EVERY: Duration = Duration::from_secs(30);
-/// Deputies check no more ports of a host.
-const ROUND_INSTANCES_MAX: usize = 512;
 
+#[derive(Default)]
 struct TestedServer {
-    port: Port,
     occasions: u64,
     has_responded: bool,
 }
 
 #[derive(Default)]
 pub(super) struct EofSurvey {
-    /// By their TCP check, or else by their instance.
-    servers: BTreeMap<EntryKey, TestedServer>,
+    servers: BTreeMap<Port, TestedServer>,
+    /// The TCP checks that have passed, with the ports of their instances.
+    checked: BTreeMap<CheckId, Port>,
+    /// The ports to test at the next tick.
+    due: BTreeSet<Port>,
+    /// The ports at which this agent tells deputies to expect no response.
+    silent: PortsIgnoringEof,
+    file: Option<CacheFile<PortsIgnoringEof>>,
     next_round: Option<Instant>,
 }
 
 impl EofSurvey {
+    /// Continues the survey of an earlier run. Call this before the agent's first datagram.
+    pub(super) fn resume(file: CacheFile<PortsIgnoringEof>, agent: &mut Agent, now: Instant) -> Self {
+        let (saved, contactable) = (file.content(), contactable_ports(agent));
+        let mut survey = Self::default();
+        for port in saved.0.into_iter().filter(|port| contactable.allows_eof_test(*port)) {
+            survey.set_silent(port, true, agent, now);
+        }
+        file.follow(&survey.silent);
+        Self { file: Some(file), ..survey }
+    }
+
     /// A run of the check has passed.
-    pub(super) fn handle_pass(&mut self, id: &CheckId, agent: &Agent, jobs: &BackgroundJobs) {
-        if let Some(port) = checked_port(id, agent) {
-            self.try_server(EntryKey::Check(id.clone()), port, agent, jobs);
+    pub(super) fn handle_pass(&mut self, id: &CheckId, agent: &Agent) {
+        if !self.checked.contains_key(id)
+            && let Some(port) = checked_port(id, agent)
+        {
+            self.checked.insert(id.clone(), port);
+        }
+        if let Some(&port) = self.checked.get(id) {
+            self.count_occasion(port);
         }
     }
 
-    /// Runs a round if one is due. An agent without peers has no deputies, and need not call this.
-    pub(super) fn run_round(&mut self, agent: &mut Agent, jobs: &BackgroundJobs, now: Instant) {
-        if now < *self.next_round.get_or_insert(now + ROUND_EVERY) || agent.live_count() < 2 {
+    /// The check was removed or replaced, so its port may have another server.
+    pub(super) fn forget_check(&mut self, id: &CheckId) {
+        if let Some(port) = self.checked.remove(id) {
+            self.servers.remove(&port);
+        }
+    }
+
+    /// Starts the tests that are due. Call this about once a second.
+    pub(super) fn tick(&mut self, agent: &mut Agent, jobs: &BackgroundJobs, now: Instant) {
+        // An agent without peers has no deputies.
+        let has_round = now >= *self.next_round.get_or_insert(now + ROUND_EVERY) && agent.live_count() > 1;
+        if !has_round && self.due.is_empty() {
             return;
         }
-        self.next_round = Some(now + ROUND_EVERY);
-        let local = agent.local().clone();
-        let is_gone = |key: &EntryKey, port| matches!(key, EntryKey::Service(id) if local.services.get(id).is_none_or(|service| service.port != port));
-        let gone = self.servers.iter().filter(|(key, server)| is_gone(key, server.port));
-        for key in gone.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            self.forget(&key, agent, now);
+        let contactable = contactable_ports(agent);
+        if has_round {
+            self.next_round = Some(now + ROUND_EVERY);
+            self.servers.retain(|port, _| contactable.allows_eof_test(*port));
+            for port in self.silent.0.clone() {
+                self.set_silent(port, contactable.allows_eof_test(port), agent, now);
+            }
+            for port in healthy_ports(agent).into_iter().filter(|port| contactable.allows_eof_test(*port)) {
+                self.count_occasion(port);
+            }
         }
-        if agent.config().on_agent_failure() != OnAgentFailure::Verify {
-            return;
-        }
-        let checked = self.servers.iter().filter(|(key, _)| matches!(key, EntryKey::Check(_)));
-        let mut covered: BTreeSet<Port> = checked.map(|(_, server)| server.port).collect();
-        for (id, service) in local.services.iter().take(ROUND_INSTANCES_MAX) {
-            let service = PackedService::new(service);
-            if let PortToCheck::Port(port) = service.port_to_check(agent.identity().addr.ip())
-                && service.meta(PORT_CHECK_KEY) != Some(HANDSHAKE_ONLY)
-                && local.checks.of(Some(id)).all(|check| check.status != CheckStatus::Critical)
-                && covered.insert(port)
-            {
-                self.try_server(EntryKey::Service(id.clone()), port, agent, jobs);
+        for port in std::mem::take(&mut self.due) {
+            if contactable.allows_eof_test(port) {
+                jobs.test_eof(SocketAddr::new(agent.identity().addr.ip(), port));
             }
         }
     }
 
-    fn try_server(&mut self, key: EntryKey, port: Port, agent: &Agent, jobs: &BackgroundJobs) {
-        let server = self.servers.entry(key.clone()).or_insert(TestedServer {
-            port,
-            occasions: 0,
-            has_responded: false,
-        });
+    pub(super) fn handle_result(&mut self, port: Port, has_responded: bool, agent: &mut Agent, now: Instant) {
+        let Some(server) = self.servers.get_mut(&port) else { return };
+        server.has_responded |= has_responded;
+        let is_silent = !server.has_responded;
+        if is_silent && !self.silent.0.contains(&port) {
+            tracing::info!(port, "a server ignores EOF, so port checks cannot tell whether it hangs");
+        }
+        self.set_silent(port, is_silent, agent, now);
+    }
+
+    fn count_occasion(&mut self, port: Port) {
+        let server = self.servers.entry(port).or_default();
         server.occasions += 1;
         if !server.has_responded && server.occasions.is_power_of_two() {
-            jobs.test_eof(key, SocketAddr::new(agent.identity().addr.ip(), port));
+            self.due.insert(port);
         }
     }
 
-    pub(super) fn handle_result(
-        &mut self,
-        key: &EntryKey,
-        has_responded: bool,
-        agent: &mut Agent,
-        now: Instant,
-    ) {
-        let Some(server) = self.servers.get_mut(key) else { return };
-        server.has_responded |= has_responded;
-        let key = handshake_key(server.port);
-        if server.has_responded {
-            agent.put_entry(key, None, now);
-        } else if agent.packed_entry(agent.identity().name.key(), &key).is_none() {
-            tracing::info!(
-                port = server.port,
-                "a server ignores EOF, so port checks cannot tell whether it hangs"
-            );
-            agent.put_entry(key, Some(vec![1].into()), now);
+    fn set_silent(&mut self, port: Port, is_silent: bool, agent: &mut Agent, now: Instant) {
+        if is_silent == self.silent.0.contains(&port)
+            || !agent.put_entry(handshake_key(port), is_silent.then(|| vec![1].into()), now)
+        {
+            return;
+        }
+        if is_silent {
+            self.silent.0.insert(port);
+        } else {
+            self.silent.0.remove(&port);
+        }
+        if let Some(file) = &self.file {
+            file.follow(&self.silent);
         }
     }
+}
 
-    /// The check or instance was removed or replaced.
-    pub(super) fn forget(&mut self, key: &EntryKey, agent: &mut Agent, now: Instant) {
-        if let Some(server) = self.servers.remove(key) {
-            agent.put_entry(handshake_key(server.port), None, now);
-        }
+fn contact_of(service: &ServiceRecord, agent: &Agent) -> UnaskedContact {
+    PackedService::new(service).unasked_contact(agent.identity().addr.ip(), agent.config().on_agent_failure())
+}
+
+fn contactable_ports(agent: &Agent) -> ContactablePorts {
+    let mut ports = ContactablePorts::default();
+    for service in agent.local().services.values() {
+        ports.add(contact_of(service, agent));
     }
+    ports
+}
+
+/// The ports of the instances that have no critical check.
+fn healthy_ports(agent: &Agent) -> BTreeSet<Port> {
+    let local = agent.local();
+    let is_healthy = |id| local.checks.of(Some(id)).all(|check| check.status != CheckStatus::Critical);
+    local.services.iter().filter(|(id, _)| is_healthy(id)).map(|(_, service)| service.port).collect()
 }
 
 /// The port of the check's instance, if the check only connects to that port.
@@ -115,6 +156,6 @@ fn checked_port(id: &CheckId, agent: &Agent) -> Option<Port> {
     let CheckKind::ActiveCheck(check) = &definition.kind else { return None };
     let CheckTarget::Tcp { address, tls: None } = &check.target else { return None };
     let service = agent.local().services.get(definition.service_id.as_ref()?)?;
-    let is_local = service.address.is_empty() || service.address.parse() == Ok(agent.identity().addr.ip());
-    (is_local && HostPort::parse(address).ok()?.port == service.port).then_some(service.port)
+    let port = HostPort::parse(address).ok()?.port;
+    (contact_of(service, agent) == UnaskedContact::EofTest(port)).then_some(port)
 }

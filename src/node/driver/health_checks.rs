@@ -1,7 +1,6 @@
 //! Runs the health checks that the protocol schedules, and collects their outcomes.
 
 use super::eof_survey::EofSurvey;
-use super::jobs::BackgroundJobs;
 use super::registrars::RegistrarWatch;
 use crate::core::{Agent, AgentTrouble};
 use crate::model::{ActiveCheck, CheckId, CheckStatus, CheckTarget, EntryKey, Instant, Port, is_loopback};
@@ -37,17 +36,15 @@ pub(super) struct HealthChecks {
 
 impl HealthChecks {
     /// Checks run on `runtime`.
-    pub(super) fn new(rules: CheckRules, registrars: RegistrarWatch, runtime: Handle) -> Self {
+    pub(super) fn new(
+        rules: CheckRules,
+        registrars: RegistrarWatch,
+        eof_survey: EofSurvey,
+        runtime: Handle,
+    ) -> Self {
         let context = Context::new().with_udp_needs_answer(rules.udp_needs_answer);
         let (runner, outcomes) = Runner::reporting(runtime, context);
-        Self {
-            registrars,
-            eof_survey: EofSurvey::default(),
-            runner,
-            outcomes,
-            rules,
-            next_warning: Instant::START,
-        }
+        Self { registrars, eof_survey, runner, outcomes, rules, next_warning: Instant::START }
     }
 
     /// Starts a run. If the rules forbid the check, the error is the finding to report instead.
@@ -73,13 +70,7 @@ impl HealthChecks {
         self.rules.scripts_from_callers || (is_from_file && self.rules.scripts_from_files)
     }
 
-    pub(super) fn finish(
-        &mut self,
-        report: RunReport,
-        agent: &mut Agent,
-        jobs: &BackgroundJobs,
-        now: Instant,
-    ) {
+    pub(super) fn finish(&mut self, report: RunReport, agent: &mut Agent, now: Instant) {
         let (id, number, Finding { status, output }) = report.outcome;
         if !report.is_conclusive {
             if self.next_warning <= now {
@@ -94,7 +85,7 @@ impl HealthChecks {
         }
         tracing::debug!(check = id.as_str(), status = status.as_str(), "a check finished");
         if status == CheckStatus::Passing {
-            self.eof_survey.handle_pass(&id, agent, jobs);
+            self.eof_survey.handle_pass(&id, agent);
         }
         agent.handle_finding(&id, number, status, &output, now);
     }
@@ -102,6 +93,7 @@ impl HealthChecks {
     /// Ends the run of a check that was removed.
     pub(super) fn forget(&mut self, id: &CheckId) {
         self.runner.forget(id);
+        self.eof_survey.forget_check(id);
     }
 
     /// Waits until a run has finished.
@@ -137,7 +129,8 @@ mod tests {
             let rules =
                 CheckRules { scripts_from_callers, scripts_from_files: true, udp_needs_answer: false };
             let registrars = RegistrarWatch::new(&mut LocalState::default(), None, Handle::current(), NOW);
-            HealthChecks::new(rules, registrars, Handle::current()).allows_script(&id, &agent)
+            HealthChecks::new(rules, registrars, EofSurvey::default(), Handle::current())
+                .allows_script(&id, &agent)
         };
         assert!(allows(true));
         assert!(!allows(false));

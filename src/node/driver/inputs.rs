@@ -11,7 +11,7 @@ use super::steps::StepScope;
 use super::termination::ShutdownSignal;
 use crate::core::diagnostics::Link;
 use crate::core::{AgentTrouble, Event, MissingKey};
-use crate::model::{EntryKey, Examination, Instant, NetworkFacts, NodeName};
+use crate::model::{Examination, Instant, NetworkFacts, NodeName};
 use crate::node::checks::{Finding, RunReport};
 use crate::node::joining::farewell::Farewell;
 use crate::node::port_checks::PortsFound;
@@ -107,7 +107,7 @@ impl Driver {
                     self.gateway.deliver_closed_port(addr, agent, now);
                 }
             }
-            LoopInput::Checked(report) => self.checks.finish(report, agent, &self.jobs, now),
+            LoopInput::Checked(report) => self.checks.finish(report, agent, now),
             LoopInput::Job(result) => self.job_finished(result, now),
             LoopInput::Written(result) => {
                 if result.is_err() {
@@ -154,7 +154,7 @@ impl Driver {
                 let moment = self.clock.moment();
                 self.reporter.observe_clock(moment);
                 agent.set_wall_clock(moment.unix_ms, moment.now);
-                self.checks.eof_survey.run_round(agent, &self.jobs, now);
+                self.checks.eof_survey.tick(agent, &self.jobs, now);
                 if !self.termination.is_ending()
                     && let Some(names) = self.force_leaves.remove_former_names(agent, now)
                 {
@@ -224,8 +224,8 @@ impl Driver {
             JobResult::PortsFound(PortsFound { node, number, signs }) => {
                 agent.handle_port_signs(node, number, &signs, now);
             }
-            JobResult::EofTested(id, has_responded) => {
-                self.checks.eof_survey.handle_result(&id, has_responded, agent, now)
+            JobResult::EofTested(port, has_responded) => {
+                self.checks.eof_survey.handle_result(port, has_responded, agent, now)
             }
             JobResult::Evaluated(evaluated) => {
                 for event in self.jobs.filtered(evaluated, agent) {
@@ -277,10 +277,7 @@ impl Driver {
                     reporter.local_changed(agent);
                 }
             }
-            Event::ProbeEnded(id) => {
-                self.checks.forget(&id);
-                self.checks.eof_survey.forget(&EntryKey::Check(id), agent, now);
-            }
+            Event::ProbeEnded(id) => self.checks.forget(&id),
             Event::PortCheckDue(check) => {
                 let is_reachable = self
                     .gateway

@@ -4,7 +4,7 @@
 use super::steps::{LoopStep, Steps};
 use crate::core::{Agent, PortCheck};
 use crate::edge::task;
-use crate::model::{EntryKey, UserEvent};
+use crate::model::{Port, UserEvent};
 use crate::node::joining::join::{ResolveJob, Resolved};
 use crate::node::joining::join_program::ProgramRun;
 use crate::node::links;
@@ -28,8 +28,8 @@ pub(super) enum JobResult {
     LinkAddresses(Vec<(String, Vec<SocketAddr>)>),
     /// What a port check found.
     PortsFound(PortsFound),
-    /// Whether the server of this check or instance has responded to EOF.
-    EofTested(EntryKey, bool),
+    /// Whether the local server at this port has responded to EOF.
+    EofTested(Port, bool),
     /// User events, each with the decision whether it is meant for this node.
     Evaluated(Vec<Evaluated>),
     /// Part of a longer job of the surrounding program.
@@ -98,14 +98,14 @@ impl BackgroundJobs {
     }
 
     /// Tries a local server as a port check would. There is no result without a connection.
-    pub(super) fn test_eof(&self, key: EntryKey, addr: SocketAddr) {
+    pub(super) fn test_eof(&self, addr: SocketAddr) {
         let Some(slot) = port_checks::take_slot(&self.port_slots) else { return };
         let sender = self.sender.clone();
         tokio::spawn(task::inherit(async move {
             let _slot = slot;
             if let Ok(has_responded) = port_checks::responds_to_eof(addr).await {
                 // Sending fails only when the loop has ended.
-                let _ = sender.send(JobResult::EofTested(key, has_responded)).await;
+                let _ = sender.send(JobResult::EofTested(addr.port(), has_responded)).await;
             }
         }));
     }

@@ -15,7 +15,7 @@ use crate::model::{
 use crate::node::ViewObserver;
 use crate::node::clock::ClockReading;
 use crate::node::net::udp::SocketStats;
-use crate::node::persist::VanishedFile;
+use crate::node::persist::ServiceHealthFiles;
 use crate::node::reporting::check_log::CheckLog;
 use crate::node::reporting::host_diagnostics::{self, ClockWatch, millis};
 use crate::node::reporting::member_log::MemberLog;
@@ -36,7 +36,7 @@ pub(super) struct StateReporter {
     check_log: CheckLog,
     observer: Option<Box<dyn ViewObserver>>,
     saver: Option<CatalogSaver>,
-    vanished_file: Option<VanishedFile>,
+    health_files: Option<ServiceHealthFiles>,
     key_watch: KeyWatch,
     clock_watch: ClockWatch,
     schedule: StatusSchedule,
@@ -63,7 +63,7 @@ impl StateReporter {
             check_log: CheckLog::new(),
             observer: None,
             saver: None,
-            vanished_file: None,
+            health_files: None,
             key_watch,
             clock_watch: ClockWatch::default(),
             schedule: StatusSchedule::new(now),
@@ -88,8 +88,8 @@ impl StateReporter {
         self.saver = Some(saver);
     }
 
-    pub(super) fn set_vanished_file(&mut self, file: VanishedFile) {
-        self.vanished_file = Some(file);
+    pub(super) fn set_health_files(&mut self, files: ServiceHealthFiles) {
+        self.health_files = Some(files);
     }
 
     /// Call this after the last publication of a turn.
@@ -148,7 +148,11 @@ impl StateReporter {
         let is_new = mirror.is_dirty();
         mirror.publish();
         let observations = mirror.take_observations();
-        self.vanished_file.iter().for_each(|file| file.follow(mirror.vanished(), mirror.lost_primaries()));
+        if let Some(files) = &self.health_files {
+            files.vanished.follow(mirror.vanished());
+            files.lost_primaries.follow(mirror.lost_primaries());
+            files.outages.follow(mirror.outages());
+        }
         if !mirror.vanished().is_empty() || !mirror.lost_primaries().is_empty() {
             // They expire with a status, which a node without peers would not publish.
             self.schedule.mark_stale();

@@ -11,6 +11,7 @@
 use super::catalog_saver::CatalogSaver;
 use super::diagnostics::DiagnosticQueue;
 use super::discovery::Discovery;
+use super::eof_survey::EofSurvey;
 use super::forcing::ForceLeaves;
 use super::gateway::Gateway;
 use super::health_checks::HealthChecks;
@@ -42,7 +43,7 @@ use crate::node::net::udp::{GatewaySocket, without_zone};
 use crate::node::persist::catalog::{self, CatalogHeir};
 use crate::node::persist::commit_queue::CommitQueue;
 use crate::node::persist::start_plan::{DataDirContents, StartPlan};
-use crate::node::persist::{DataDir, Saved, StateLease, StateWriter, VanishedFile};
+use crate::node::persist::{CacheFile, DataDir, Saved, ServiceHealthFiles, StateLease, StateWriter};
 use crate::node::program::NodeProgram;
 use crate::node::reporting::observer::ViewObserver;
 use crate::node::reporting::publish::Publisher;
@@ -151,14 +152,16 @@ impl BoundNode {
         let key_watch = KeyWatch::new(plan.decision.notes, unreached);
         let key_status = key_watch.status();
         let diagnostics = DiagnosticQueue::new(plan.moved_from, plan.transition.as_ref(), runtime.clone());
-        let vanished_file = setup
-            .data_dir
-            .as_deref()
-            .map(|dir| VanishedFile::start(dir.to_owned(), identity.cluster.clone(), &mut builder, runtime));
+        let (cache_dir, cluster) = (setup.data_dir.as_deref(), &identity.cluster);
+        let health_files = cache_dir.map(|dir| ServiceHealthFiles::open(dir, cluster, &mut builder, runtime));
+        let eof_survey = match cache_dir {
+            Some(dir) => EofSurvey::resume(CacheFile::open(dir, cluster, runtime), &mut agent, now),
+            None => EofSurvey::default(),
+        };
         let publisher = Publisher::new(builder, setup.withdraw_max);
         let mut reporter = StateReporter::new(publisher, key_watch, identity.name.key(), now);
         reporter.set_clock(started_unix_ms);
-        vanished_file.into_iter().for_each(|file| reporter.set_vanished_file(file));
+        health_files.into_iter().for_each(|files| reporter.set_health_files(files));
         // Links appear in the view in the loop's first turn, and a reader can be faster than that.
         let state = if setup.links.links.is_empty() {
             agent.inspect().catalog_state()
@@ -201,7 +204,7 @@ impl BoundNode {
             discovery: Discovery::new(joiner, programs, setup.addresses.advertise.is_some()),
             requesters,
             jobs: BackgroundJobs::new(),
-            checks: HealthChecks::new(setup.check_rules, registrars, runtime.clone()),
+            checks: HealthChecks::new(setup.check_rules, registrars, eof_survey, runtime.clone()),
             diagnostics,
             force_leaves: ForceLeaves::new(run.former),
             sweep: None,

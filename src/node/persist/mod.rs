@@ -3,11 +3,12 @@
 //! It contains a lock, the state file with its journal, the holders of instances, the keyring, this host's former names,
 //! the name of its cluster, the last deadline of a migration, remote drains, and files that were set aside. The journal holds
 //! the changes since the state file was written ([`journal`]), and the [`reserve`] what must be saved on a full disk. The [`catalog`] and
-//! [`vanished`] are caches.
+//! the other [`caches`] may be lost.
 //! Each other file is replaced as a whole: the new content is written to a
 //! second file, synced and renamed. After a crash at any byte either the old or the new content is there. A file that
 //! cannot be read is renamed and never deleted.
 
+mod caches;
 pub(in crate::node) mod catalog;
 pub(super) mod commit_queue;
 mod format;
@@ -23,15 +24,14 @@ pub(crate) mod start_plan;
 mod store;
 #[cfg(test)]
 mod tests;
-mod vanished;
 mod writer;
 
+pub(in crate::node) use caches::{CacheFile, PortsIgnoringEof, ServiceHealthFiles};
 pub(crate) use holders::HoldersFile;
 pub(in crate::node) use lease::StateLease;
 pub(crate) use reserve::{ReserveFile, SavedWithdrawal};
 pub(crate) use saved::SavedFactTable;
 pub(crate) use saved::{Content, Saved, StateAuthor};
-pub(in crate::node) use vanished::VanishedFile;
 pub(crate) use writer::{StateWriter, WriteRequest};
 
 use super::clock;

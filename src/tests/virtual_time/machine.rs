@@ -45,6 +45,10 @@ pub(super) struct VirtualMachine {
     pub(super) closed_until: BTreeMap<u16, Duration>,
     /// Until then all its applications are frozen, although their ports accept connections.
     pub(super) hangs_until: Duration,
+    /// The servers that ignore EOF, by their ports, and after what time each closes an idle connection.
+    pub(super) idle_timeouts: BTreeMap<u16, Duration>,
+    /// Attempts to connect to each port, by the host that made them.
+    pub(super) connections: BTreeMap<(u16, HostId), u32>,
     /// Firewall rules that drop its datagrams, and let connections pass.
     pub(super) gossip_cuts: u32,
     pub(super) resolver_fails_until: Duration,
@@ -90,6 +94,8 @@ impl VirtualSite {
             has_power: false,
             boots: 0,
             hangs_until: Duration::ZERO,
+            idle_timeouts: BTreeMap::new(),
+            connections: BTreeMap::new(),
             gossip_cuts: 0,
             clock_offset_ms: 0,
             disk: SimulatedDisk::new(seed::stream(seed, "disk", number)),

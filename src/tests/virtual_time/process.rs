@@ -239,6 +239,7 @@ impl SimulatedProcess {
                 sleep(Duration::from_secs(1)).await;
             }
         }
+        machine(target, |machine| *machine.connections.entry((addr.port(), self.host)).or_default() += 1);
         if machine(target, |machine| machine.listens(addr.port())) {
             Ok(())
         } else {
@@ -254,6 +255,9 @@ impl SimulatedProcess {
             site.network.round_trip(self.host, target, within, &mut site.machines[self.host.index()].rng)
         });
         sleep(takes.unwrap_or(within)).await;
+        if let Some(idle) = machine(target, |machine| machine.idle_timeouts.get(&addr.port()).copied()) {
+            sleep(idle).await;
+        }
         while machine(target, |machine| !machine.has_power || machine.hangs_until > now()) {
             sleep(Duration::from_millis(100)).await;
         }

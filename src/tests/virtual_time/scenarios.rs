@@ -1,6 +1,8 @@
 //! Days that are written by hand: the shrunk schedules of bugs, and tests that would otherwise wait in real time.
 
 mod impostor;
+mod outages;
+mod port_checks;
 mod remote_drains;
 mod restarts;
 

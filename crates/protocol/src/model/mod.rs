@@ -90,6 +90,8 @@ pub use output::{OUTPUT_BYTES_MAX, captured_output, shorten_output, truncate_out
 pub use packed::{CheckText, PackedCheck, PackedEntry, PackedService, ServiceText};
 #[doc(hidden)]
 pub use pasted::syntax_error_cause;
+#[doc(hidden)]
+pub use port_checks::{ContactablePorts, UnaskedContact};
 pub use port_checks::{
     HANDSHAKE_ONLY, OpenPorts, PORT_CHECK_KEY, PortSign, PortToCheck, PortTrouble, PortTroubles,
 };

@@ -1,7 +1,7 @@
 //! Port checks: when a node's agent fails, other members connect to the ports of its services.
 //!
-//! This module defines which port of an instance they try, and what a service says about it. The protocol is
-//! in `core::members::availability`.
+//! This module defines which port of an instance they try, and what a service says about it. [`UnaskedContact`] limits every
+//! connection that Shoal makes to a server on its own initiative. The protocol is in `core::members::availability`.
 
 use super::{Extensions, NodeRecord, OnAgentFailure, PackedService, Port, ServiceRecord};
 use std::collections::BTreeMap;
@@ -11,6 +11,9 @@ use std::net::IpAddr;
 const SERVICE_FIELD: u16 = 3;
 /// The extension field of a node that names the [`OnAgentFailure`] of all its services.
 const NODE_FIELD: u16 = 2;
+
+/// Port checks cover no more ports of one host.
+const PORTS_MAX: usize = 512;
 
 /// Ports of a node that accept connections although its agent does not answer. Each has the number of members
 /// that connected.
@@ -75,6 +78,47 @@ pub enum PortToCheck {
     Forbidden,
 }
 
+/// The most that Shoal may do to an instance's server unasked. A health check counts as asked, and so does a command that names
+/// the instance, such as `shoal wait`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum UnaskedContact {
+    /// No connection at all.
+    Nothing,
+    /// Deputies connect to this port while the server's agent is down, and need only the handshake.
+    Handshake(Port),
+    /// Deputies also wait for a response to EOF, so the server's own agent tests whether it sends one.
+    EofTest(Port),
+}
+
+/// The ports of one host that Shoal may contact unasked. Several instances can share a server.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct ContactablePorts(BTreeMap<Port, UnaskedContact>);
+
+impl ContactablePorts {
+    /// Adds the next instance, in the order of the IDs. Returns its port if deputies check it.
+    pub fn add(&mut self, contact: UnaskedContact) -> Option<Port> {
+        match contact {
+            UnaskedContact::Nothing => None,
+            _ if self.0.len() >= PORTS_MAX => None,
+            UnaskedContact::Handshake(port) => {
+                self.0.insert(port, contact);
+                Some(port)
+            }
+            UnaskedContact::EofTest(port) => {
+                self.0.entry(port).or_insert(contact);
+                Some(port)
+            }
+        }
+    }
+
+    /// False as soon as one instance at the port asks for the handshake alone.
+    pub fn allows_eof_test(&self, port: Port) -> bool {
+        self.0.get(&port) == Some(&UnaskedContact::EofTest(port))
+    }
+}
+
 fn read_field(extensions: &Extensions, field: u16) -> OnAgentFailure {
     // A newer version may have more words. Verifying is safe for all of them.
     let is_critical = extensions.get(&field).is_some_and(|value| *value == [1]);
@@ -123,6 +167,26 @@ impl PackedService {
         let is_there = record.address.is_empty()
             || record.address.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical() == node.to_canonical());
         if is_there && record.port != 0 { PortToCheck::Port(record.port) } else { PortToCheck::None }
+    }
+
+    /// What Shoal may do to the instance's server unasked. `node` is as for [`Self::port_to_check`], and `of_node` is its agent's
+    /// setting.
+    #[doc(hidden)]
+    pub fn unasked_contact(&self, node: IpAddr, of_node: OnAgentFailure) -> UnaskedContact {
+        match self.port_to_check(node) {
+            _ if of_node == OnAgentFailure::Critical => UnaskedContact::Nothing,
+            PortToCheck::None | PortToCheck::Forbidden => UnaskedContact::Nothing,
+            PortToCheck::Port(port) if self.meta(PORT_CHECK_KEY) == Some(HANDSHAKE_ONLY) => {
+                UnaskedContact::Handshake(port)
+            }
+            PortToCheck::Port(port) => UnaskedContact::EofTest(port),
+        }
+    }
+
+    /// Whether the ID names a protocol other than TCP, as the IDs of containers and pods do.
+    #[doc(hidden)]
+    pub fn id_excludes_tcp(&self) -> bool {
+        self.id().contains(":udp") || self.id().contains(":sctp")
     }
 }
 

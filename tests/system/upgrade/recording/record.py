@@ -33,7 +33,7 @@ FORMER_NAME = "web-0"
 CLUSTER = "prod"
 # A migration whose deadline has passed.
 MIGRATION = 'former_cluster = "staging"\nformer_until = "2020-03-01T18:00:00Z"\n'
-OUTAGE_FILES = ("members", "catalog", "reserve", "vanished", "lost-primaries", "remote-drains")
+OUTAGE_FILES = ("members", "catalog", "reserve", "vanished", "lost-primaries", "remote-drains", "outages")
 ROWS_TEMPLATE = """\
 {% for i in service("db") %}{{ [i.id, i.node, i.address, i.port, i.tags, i.meta, i.weight, i.health]|tojson }}
 {% endfor %}{% for s in services() %}{{ s.name }} {{ s.tags|join }}

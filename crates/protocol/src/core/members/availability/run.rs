@@ -17,8 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// Time between the starts of two checks. Some databases lock out a host after 100 connections that send nothing, and this
-/// makes 60 within the default `verify_max`.
+/// Time between the starts of two checks. Servers log connections that send nothing, and some count them, so this is as long as
+/// it can be while callers still avoid a dead server within 15 s.
 pub(super) const CHECK_EVERY: Duration = Duration::from_secs(10);
 /// How long a connection may take. The kernel repeats its first packet after a second.
 const CONNECT_WITHIN: Duration = Duration::from_millis(1_250);

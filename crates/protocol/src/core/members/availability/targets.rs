@@ -2,17 +2,13 @@
 
 use crate::core::config::Config;
 use crate::core::replica::catalog::Catalog;
-use crate::model::{
-    EntryKey, HANDSHAKE_ONLY, OnAgentFailure, PORT_CHECK_KEY, Port, PortToCheck, RegistrarKind,
-    is_version_before,
-};
+use crate::model::{ContactablePorts, EntryKey, Port, RegistrarKind, is_version_before};
 use crate::wire::frame::MemberUpdate;
 use crate::wire::port_report::handshake_key;
 use crate::wire::record;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const PORTS_MAX: usize = 512;
 const WATCHED_MAX: usize = 16;
 /// Each full hundred of instances delays the next reading by this time.
 const REUSE_PER_HUNDRED: Duration = Duration::from_millis(10);
@@ -43,28 +39,24 @@ impl CheckTargets {
         let has_pods = owner.keys().any(
             |entry| matches!(entry, EntryKey::Check(id) if RegistrarKind::of_check_id(id.as_str()).is_some()),
         );
-        let is_allowed = node.on_agent_failure() == OnAgentFailure::Verify;
         // Simulated agents all report the first version.
         let may_ignore_eof = node.agent_version != config.agent_version()
             && is_version_before(&node.agent_version, EOF_SURVEY_SINCE);
         let mut targets = Self { may_ignore_eof, has_pods, ..Self::default() };
+        let mut contactable = ContactablePorts::default();
         for service in owner.entries().filter_map(record::unpack_service) {
             targets.instances += 1;
-            let port = match service.port_to_check(member.addr.ip()) {
-                PortToCheck::Port(port) if is_allowed && targets.ports.len() < PORTS_MAX => port,
-                _ => {
-                    targets.has_unwatched = true;
-                    continue;
-                }
+            let contact = service.unasked_contact(member.addr.ip(), node.on_agent_failure());
+            let Some(port) = contactable.add(contact) else {
+                targets.has_unwatched = true;
+                continue;
             };
             targets.ports.insert(port);
-            if service.meta(PORT_CHECK_KEY) == Some(HANDSHAKE_ONLY)
-                || catalog.bytes(member.key, &handshake_key(port)).is_some()
+            if !contactable.allows_eof_test(port) || catalog.bytes(member.key, &handshake_key(port)).is_some()
             {
                 targets.handshake_only.insert(port);
             }
-            let is_datagram = service.id().contains(":udp") || service.id().contains(":sctp");
-            if is_datagram || targets.watched.len() >= WATCHED_MAX {
+            if service.id_excludes_tcp() || targets.watched.len() >= WATCHED_MAX {
                 targets.has_unwatched = true;
             } else {
                 targets.watched.insert(port);
