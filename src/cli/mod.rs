@@ -18,7 +18,6 @@ mod health;
 mod heartbeat;
 mod history;
 mod hold;
-mod job;
 mod keyring;
 mod link;
 mod maintenance;

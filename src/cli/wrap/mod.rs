@@ -4,14 +4,16 @@
 //! ends. Meanwhile [`Hold`] keeps the instance registered. Errors of the agent never stop the command, and the
 //! command's exit code is the result.
 
+mod job;
+
 use super::Exit;
 use super::heartbeat::Heartbeat;
 use super::hold::{CommandEnd, Hold};
-use super::job::ChildJob;
 use crate::client::Client;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::follow::exit::describe_exit;
+use job::ChildJob;
 use nix::sys::signal::{SigSet, Signal};
 use std::io;
 use std::os::unix::process::ExitStatusExt;
