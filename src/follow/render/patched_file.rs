@@ -48,7 +48,8 @@ pub(super) fn save(path: &Path, value: &str) -> io::Result<()> {
     let mut file = disk().open(path, OpenMode::CreatePrivate)?;
     file.write_all(value.as_bytes())?;
     file.sync()?;
-    disk().sync_dir(&std::path::absolute(path)?.with_file_name(""))
+    let path = std::path::absolute(path)?;
+    disk().sync_dir(path.parent().unwrap_or(&path))
 }
 
 /// Returns false if the file has to be rewritten instead.
