@@ -8,7 +8,7 @@ from system.harness import Agent, Network, Page, hold, poll, poll_equal, program
 
 # A twentieth of the default, so that a few port checks reach it.
 ERRORS_MAX = 5
-BLOCKED = "ERROR 1129"
+BLOCKED = "is blocked because of many connection errors"
 
 
 class Site:
