@@ -192,6 +192,7 @@ impl Claimant {
                 "OwnsPort": progress.listener == ListenerOwner::Holder,
                 "PortForeign": progress.listener == ListenerOwner::Stranger,
                 "PortClosed": is_port_closed,
+                "SetsWeight": service.has_weight(),
                 "Receipt": progress.receipt,
             })
         };

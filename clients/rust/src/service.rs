@@ -103,7 +103,11 @@ impl Service {
         self
     }
 
-    /// Sets the share of traffic; the default is 1.
+    pub(crate) const fn has_weight(&self) -> bool {
+        self.weight.is_some()
+    }
+
+    /// Sets the share of traffic. The default is 1, or for a holder the weight in its instance's definition.
     #[must_use]
     pub fn weight(mut self, weight: u16) -> Self {
         self.weight = Some(weight);

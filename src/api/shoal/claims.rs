@@ -13,8 +13,9 @@ use crate::api::consul::relay::copy_of;
 use crate::definition::service_registration;
 use crate::history::{ChangeTarget, PendingChange};
 use crate::model::{
-    CheckStatus, ClaimResponse, Holder, HolderClaim, HolderCommand, HolderError, HolderPhase, HolderReceipt,
-    HolderRole, InstanceFacts, InstanceId, LocalState, ServiceDefinition, ServiceRecord,
+    CheckDefinition, CheckKind, CheckStatus, CheckTarget, ClaimResponse, Holder, HolderClaim, HolderCommand,
+    HolderError, HolderPhase, HolderReceipt, HolderRole, HostPort, InstanceFacts, InstanceId, LocalState,
+    Port, ServiceDefinition, ServiceRecord, parse_http_url,
 };
 use crate::request::{HolderRefusal, HolderRequest, HolderResponse, InternalRequest, RequestError};
 use http::StatusCode;
@@ -40,6 +41,8 @@ struct ClaimBody {
     port_closed: bool,
     #[serde(default)]
     port_foreign: bool,
+    #[serde(default)]
+    sets_weight: bool,
     #[serde(default, rename = "PID")]
     pid: u32,
     receipt: Option<HolderReceipt>,
@@ -164,7 +167,8 @@ async fn claim(mut call: Call) -> HandlerResult {
     call.may_claim(&claim, known.as_ref())?;
     call.note_provider(claim.service.service.name.as_str(), true);
     let mut warnings = Vec::new();
-    if known.is_none() && claim.receipt.is_none() {
+    let is_new = known.is_none() && claim.receipt.is_none();
+    if is_new {
         refuse_copy(&claim, call.app.view.load().local())?;
         warnings = call.app.registration_warnings(&claim.service);
     }
@@ -174,9 +178,50 @@ async fn claim(mut call: Call) -> HandlerResult {
         access::changed(call.caller, "register service", claim_response.receipt.id.as_str());
         call.app.refusals.note_registered(claim_response.receipt.name.as_str());
     }
+    if is_new {
+        warnings.extend(unchecked_port(number, call.app.view.load().local()));
+    }
     let reply = json(&ClaimResponseJson::from(&claim_response), call.pretty())?;
     warnings.extend(response.unsaved.as_deref().map(not_saved));
     Ok(with_warning(reply, warnings))
+}
+
+/// Warns a holder without checks of its own if those of the definition test another port. It would get traffic however it responds.
+fn unchecked_port(number: u64, local: &LocalState) -> Option<String> {
+    let (id, facts) = local.fact_table().of_holder(number)?;
+    let (holder, defined_port) = (facts.holder(number)?, facts.definition.as_ref()?.port);
+    let port = facts.place_of(holder).1;
+    let is_active = |check: &&CheckDefinition| matches!(check.kind, CheckKind::ActiveCheck(_));
+    let mut own = holder.description.iter().flat_map(|description| &description.checks);
+    if port == defined_port || own.any(|check| is_active(&check)) {
+        return None;
+    }
+    let in_use = local.checks.of(Some(id)).map(|check| &*check.definition);
+    let in_use = in_use.filter(|check| facts.derived.iter().all(|derived| derived.id != check.id));
+    let defined: Vec<_> =
+        in_use.chain(facts.set_aside.iter().map(|check| &*check.definition)).filter(is_active).collect();
+    // The checks of a definition without a port apply to every holder, and a script may find the port by itself.
+    if defined_port == 0 && defined.iter().any(|check| target_port(check).is_none_or(|target| target == port))
+    {
+        return None;
+    }
+    Some(format!(
+        "the check {} in the definition of {id} does not cover port {port}, so callers get that port as soon as it is open; \
+         add a check of your own, such as --check-http http://127.0.0.1:{port}/health",
+        defined.first()?.id
+    ))
+}
+
+fn target_port(check: &CheckDefinition) -> Option<Port> {
+    let CheckKind::ActiveCheck(check) = &check.kind else { return None };
+    match &check.target {
+        CheckTarget::Http(http) => parse_http_url(&http.url, None).ok()?.port_or_known_default(),
+        CheckTarget::Tcp { address, .. }
+        | CheckTarget::Udp { address }
+        | CheckTarget::Grpc { address, .. }
+        | CheckTarget::H2Ping { address, .. } => Some(HostPort::parse(address).ok()?.port),
+        CheckTarget::Script { .. } => None,
+    }
 }
 
 fn parse(number: u64, body: &[u8], local: &LocalState, unix_us: u64) -> Result<HolderClaim, Failure> {
@@ -204,6 +249,9 @@ fn parse(number: u64, body: &[u8], local: &LocalState, unix_us: u64) -> Result<H
         receipt: body.receipt,
         unix_us,
     };
+    if body.sets_weight {
+        claim.insist_on_weights();
+    }
     resolve_target(&mut claim, local);
     Ok(claim)
 }
@@ -241,7 +289,7 @@ fn refuse_copy(claim: &HolderClaim, local: &LocalState) -> Result<(), Failure> {
     let port = if copy.port == 0 { String::new() } else { format!(" --port {}", copy.port) };
     let text = format!(
         "{id:?} is registered with Consul's agent, and its copy {:?} cannot be held: expected a description of the \
-         instance, such as `shoal heartbeat {} --id {id}{port} -- CMD`",
+         instance, such as `shoal run {} --id {id}{port} -- CMD`",
         copy.id.as_str(),
         copy.name
     );

@@ -51,6 +51,17 @@ pub struct HolderClaim {
     pub unix_us: u64,
 }
 
+impl HolderClaim {
+    /// Makes its weights override the definition's even if they are the default, which released clients send unasked.
+    #[doc(hidden)]
+    pub fn insist_on_weights(&mut self) {
+        self.service.service.extensions.insert(OWN_WEIGHTS_FIELD, Vec::new());
+    }
+}
+
+/// The extension field that marks this in a holder's description. It is saved with the holder, but never published.
+pub(crate) const OWN_WEIGHTS_FIELD: u16 = 7;
+
 /// What the agent has decided about a holder. The holder returns it with each heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -61,6 +61,7 @@ pub use encoding::{EncodingError, read_text};
 #[doc(hidden)]
 pub use forecast::RestartForecast;
 #[doc(hidden)]
+pub(crate) use holder_commands::OWN_WEIGHTS_FIELD;
 pub use holder_commands::{
     ClaimResponse, HolderClaim, HolderCommand, HolderError, HolderReceipt, HolderRole,
 };

@@ -8,8 +8,8 @@ use crate::core::local::{deregister_service, remove_check, service_maintenance, 
 use crate::model::phrases::TTL_EXPIRED;
 use crate::model::{
     CheckDefinition, CheckId, CheckKind, CheckStatus, DefinedCheck, DerivedCheck, EntryKey, Holder,
-    HolderPhase, InstanceFacts, InstanceId, Instant, LocalCheck, LocalState, ServiceRecord, Weights,
-    captured_output, named_ports,
+    HolderPhase, InstanceFacts, InstanceId, Instant, LocalCheck, LocalState, OWN_WEIGHTS_FIELD,
+    ServiceRecord, Weights, captured_output, named_ports,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,6 +85,15 @@ pub(super) fn own_checks<'a>(
     facts: &'a InstanceFacts,
 ) -> impl Iterator<Item = &'a Arc<LocalCheck>> {
     state.checks.of(Some(id)).filter(|check| facts.derived.iter().all(|it| it.id != check.definition.id))
+}
+
+/// Makes the definition's checks run again before they count, because their results are about an earlier server.
+pub(super) fn forget_defined_results(state: &mut LocalState, id: &InstanceId, facts: &InstanceFacts) {
+    let checks = own_checks(state, id, facts).filter(|check| is_run_by_agent(&check.definition));
+    for definition in checks.map(|check| Arc::clone(&check.definition)).collect::<Vec<_>>() {
+        let (status, output) = (CheckStatus::Critical, Arc::from(""));
+        state.checks.put(LocalCheck { definition, status, output, deadline: None, critical_since: None });
+    }
 }
 
 const fn is_run_by_agent(check: &CheckDefinition) -> bool {
@@ -365,7 +374,9 @@ fn record_of(id: &InstanceId, facts: &InstanceFacts, holder: &Holder) -> Service
         (Some(defined), Some(own)) => (defined, own),
         (defined, own) => {
             let only = defined.or(own).expect("a holder without either is never shown");
-            return ServiceRecord { id: id.clone(), ..only.clone() };
+            let mut record = ServiceRecord { id: id.clone(), ..only.clone() };
+            record.extensions.remove(&OWN_WEIGHTS_FIELD);
+            return record;
         }
     };
     let (address, port) = facts.place_of(holder);
@@ -385,7 +396,7 @@ fn record_of(id: &InstanceId, facts: &InstanceFacts, holder: &Holder) -> Service
     let mut ports = named_ports(&record.extensions);
     ports.iter_mut().filter(|named| named.is_default).for_each(|named| named.port = port);
     record.set_named_ports(&ports);
-    if own.weights != Weights::default() {
+    if record.extensions.remove(&OWN_WEIGHTS_FIELD).is_some() || own.weights != Weights::default() {
         record.weights = own.weights;
     }
     if !own.socket_path.is_empty() {

@@ -161,6 +161,8 @@ fn dismissal_of(state: &LocalState, claim: &HolderClaim) -> Option<DismissalCaus
 }
 
 fn take_claim(state: &mut LocalState, claim: &HolderClaim, now: Instant) -> Result<(), HolderError> {
+    let becomes_ready = claim.phase == HolderPhase::Ready
+        && find(state, claim.number).is_some_and(|(.., holder)| holder.phase == HolderPhase::Starting);
     let (id, mut facts) = match find(state, claim.number) {
         Some((id, facts, _)) => (id.clone(), facts.clone()),
         None if dismissal_of(state, claim).is_some() => return Ok(()),
@@ -169,6 +171,10 @@ fn take_claim(state: &mut LocalState, claim: &HolderClaim, now: Instant) -> Resu
         }
         None => admit(state, claim, now)?,
     };
+    // While another holder serves, the results are in use. Otherwise nobody gets the instance, so waiting for new ones is free.
+    if becomes_ready && !facts.holders.iter().any(|it| it.is_live() && it.phase == HolderPhase::Ready) {
+        derive::forget_defined_results(state, &id, &facts);
+    }
     // An attached holder takes over what another one has described. After a loss of state that one may come later.
     let described = facts.holders.iter().filter(|it| it.description.is_some()).max_by_key(|it| it.order);
     let described = described.filter(|_| facts.definition.is_none()).and_then(|it| it.description.clone());
