@@ -7,46 +7,46 @@ use crate::console::output::Output;
 use crate::console::suggest::did_you_mean;
 use crate::model::phrases::NO_TTL;
 use crate::model::{COPY_MARK, CheckStatus};
+use nix::sys::signal::Signal;
 use std::ffi::OsString;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::MissedTickBehavior;
 
-pub(super) const RUN_HELP: &str = "Lookups return the instance once its checks pass or its port accepts connections. SIGINT and\n\
-    SIGTERM drain it first, and it is deregistered when CMD exits. This is another name for\n\
-    `shoal heartbeat` with a command, whose help has the details. To run the agent, use `shoal agent`.\n\n\
+pub(super) const RUN_HELP: &str = "Runs CMD, and keeps an instance alive with heartbeats until CMD exits. Exits with CMD's status:\n\
+    128+n if signal n killed CMD, or 127 if CMD does not exist. To run the agent, use `shoal agent`.\n\n\
+    Flags that describe an instance, such as --port or --check-http, register a new instance for CMD.\n\
+    The ID (--id) defaults to NAME, or NAME-PORT if NAME is taken. Lookups return the instance once the\n\
+    given checks pass or, if there are none, once its port accepts connections. The instance is\n\
+    deregistered when CMD exits. If this command is killed, CMD gets SIGTERM on Linux, and the instance\n\
+    stays registered as critical. Restarting the command on the same port reuses the instance. The agent\n\
+    removes the instance after an hour without heartbeats.\n\n\
+    Without such flags, this command uses the existing instance, or registers one with no port.\n\
+    An instance from a definition file or `shoal register` stays registered, as critical, when CMD\n\
+    exits.\n\n\
+    If the agent cannot save the registration, CMD runs anyway and the registration is retried. If no\n\
+    agent is running, the command exits with status 3 instead, unless you pass --start-without-agent.\n\n\
+    The first SIGINT or SIGTERM drains the instance, so that lookups stop returning it. After the --drain\n\
+    delay, CMD gets that signal or the --stop-signal. A second one is forwarded immediately, as are HUP,\n\
+    QUIT, USR1, USR2, WINCH, ALRM and real-time signals. CMD runs in its own process group, so Ctrl-C does\n\
+    not reach it early. Under systemd, set KillMode=mixed. A supervisor's stop timeout must cover the\n\
+    drain and CMD's own shutdown.\n\n\
+    If several commands share an instance, lookups return the port of the newest command that is ready\n\
+    and not draining. Maintenance mode survives restarts of this command. `shoal deregister` permanently\n\
+    detaches the running commands from the instance, but does not stop them. A new command can register\n\
+    the instance again.\n\n\
     Examples:\n  shoal run web --port 8080 -- python3 -m http.server 8080\n  \
-    shoal run web --port 8080 --drain 5s -- ./serve";
+    shoal run web --port 8080 --drain 5s -- ./serve\n  \
+    shoal run web --port 80 --drain 5s --stop-signal QUIT -- nginx -g 'daemon off;'";
 
 /// Flags of `shoal heartbeat` and `shoal run`.
 #[derive(Debug, Clone, clap::Args)]
 #[command(
     after_help = "ID-or-NAME is matched against this host's instance IDs, then its check IDs, then its\n\
     service names. For a service, the heartbeat goes to all of its TTL checks on this host.\n\n\
-    With -- CMD, this command runs CMD and keeps an instance alive with heartbeats until CMD exits. It\n\
-    exits with CMD's status: 128+n if signal n killed CMD, or 127 if CMD does not exist.\n\n\
-    Flags that describe an instance, such as --port or --check-http, register a new instance for CMD.\n\
-    The ID (--id) defaults to NAME, or NAME-PORT if NAME is taken. Lookups return the instance once the\n\
-    given checks pass or, if there are none, once its port accepts connections. The instance is\n\
-    deregistered when CMD exits. If this command is killed, the instance stays registered as critical.\n\
-    Restarting the command on the same port reuses the instance. The agent removes the instance after an\n\
-    hour without heartbeats.\n\n\
-    Without such flags, this command uses the existing instance, or registers one with no port.\n\
-    An instance from a definition file or `shoal register` stays registered, as critical, when CMD\n\
-    exits.\n\n\
-    If the agent cannot save the registration, CMD runs anyway and the registration is retried. If no\n\
-    agent is running, the command exits with status 3 instead, unless you pass --start-without-agent.\n\n\
-    SIGINT, SIGTERM and SIGHUP are forwarded to CMD. The first SIGINT or SIGTERM drains the instance, so\n\
-    that lookups stop returning it, and is forwarded after the --drain delay. A second signal is\n\
-    forwarded immediately. CMD runs in its own process group, so Ctrl-C does not reach it early. Under\n\
-    systemd, set KillMode=mixed.\n\n\
-    If several commands share an instance, lookups return the port of the newest command that is ready\n\
-    and not draining. Maintenance mode survives restarts of this command. `shoal deregister` permanently\n\
-    detaches the running commands from the instance, but does not stop them. A new command can register\n\
-    the instance again.\n\n\
+    With -- CMD, this is another name for `shoal run`, whose help has the details.\n\n\
     Examples:\n  shoal heartbeat web\n  shoal heartbeat web --status warning --note 'disk 91% full'\n  \
-    shoal heartbeat web --port 8080 -- python3 -m http.server 8080\n  \
-    shoal heartbeat web --port 8080 --drain 5s -- ./serve"
+    shoal heartbeat web --port 8080 -- python3 -m http.server 8080"
 )]
 pub struct Heartbeat {
     /// Instance, check or service on this host
@@ -73,6 +73,10 @@ pub struct Heartbeat {
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     pub(super) drain: Option<Duration>,
 
+    /// With -- CMD: the signal that stops CMD after the drain, such as QUIT for nginx [default: the one received]
+    #[arg(long, value_name = "SIGNAL", value_parser = wrap::stop_signal, requires = "command")]
+    pub(super) stop_signal: Option<Signal>,
+
     /// With -- CMD: start CMD even if no agent is running, and register it once the agent is back
     #[arg(long, requires = "command")]
     pub(super) start_without_agent: bool,
@@ -95,7 +99,7 @@ pub(super) async fn heartbeat(args: Heartbeat, output: &mut Output<'_>) -> Resul
     let client = args.common.client(output)?;
     if !args.command.is_empty() {
         super::service_name::check_registration(&args.target, &args.definition, output)?;
-        let signals = crate::console::signals::signals_of_command()
+        let signals = wrap::SignalInbox::install()
             .map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
         return wrap::run_command(args, &client, signals, output).await;
     }

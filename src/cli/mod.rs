@@ -177,8 +177,11 @@ enum AnyCommand {
 /// `shoal render` and the agent then start the program again for each template. The worker process has limits
 /// for memory and time, so a faulty template cannot harm its parent. Without this call, templates are
 /// rendered on threads, where only the number of steps is limited.
+///
+/// `shoal run` likewise starts its command through the program. Without this call, the command outlives a killed `shoal run`,
+/// and cannot use socket activation.
 pub fn run_worker() -> Option<ExitCode> {
-    crate::follow::render::run_worker()
+    wrap::run_step().or_else(crate::follow::render::run_worker)
 }
 
 #[derive(Parser)]

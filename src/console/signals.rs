@@ -10,11 +10,6 @@ pub(crate) fn signals() -> io::Result<mpsc::UnboundedReceiver<Signal>> {
     signals_of(&[Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP])
 }
 
-/// Receives the signals that a terminal or a service manager sends to a command.
-pub(crate) fn signals_of_command() -> io::Result<mpsc::UnboundedReceiver<Signal>> {
-    signals_of(&[Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT, Signal::SIGTSTP])
-}
-
 pub(crate) fn signals_of(numbers: &[Signal]) -> io::Result<mpsc::UnboundedReceiver<Signal>> {
     let (sender, receiver) = mpsc::unbounded_channel();
     for &number in numbers {

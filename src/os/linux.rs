@@ -148,19 +148,25 @@ pub(crate) fn has_udp_socket(port: u16) -> bool {
 
 /// Whether a process or one of its descendants listens at a TCP port.
 pub(crate) fn listens_below(root: Pid, port: u16) -> bool {
-    has_listener(root, Some(port))
+    has_listener(|| super::family_of(root), Some(port))
 }
 
 /// Like [`listens_below`], for any port.
 pub(crate) fn listens_anywhere(root: Pid) -> bool {
-    has_listener(root, None)
+    has_listener(|| super::family_of(root), None)
 }
 
-fn has_listener(root: Pid, port: Option<u16>) -> bool {
+/// Like [`listens_below`], for this process alone.
+#[cfg(feature = "agent")]
+pub(crate) fn listens_itself(port: u16) -> bool {
+    has_listener(|| vec![Pid::this()], Some(port))
+}
+
+fn has_listener(processes: impl FnOnce() -> Vec<Pid>, port: Option<u16>) -> bool {
     let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"].into_iter().flat_map(fs::File::open);
     let links: Vec<String> = tables.flat_map(|table| read_listeners(BufReader::new(table), port)).collect();
     let owns_one = |process: &Pid| has_open(Path::new(&format!("/proc/{process}")), &links);
-    !links.is_empty() && super::family_of(root).iter().any(owns_one)
+    !links.is_empty() && processes().iter().any(owns_one)
 }
 
 /// The listening sockets at a port or at all (proc_net_tcp), as they appear among the open files of a process.
@@ -338,6 +344,38 @@ pub(crate) fn environment(process: Pid) -> Vec<u8> {
 /// This executable, even if a package has replaced its file.
 pub(crate) fn own_program() -> io::Result<PathBuf> {
     Ok(PathBuf::from("/proc/self/exe"))
+}
+
+/// The numbers of the signals that a process ignores.
+#[cfg(feature = "agent")]
+pub(crate) fn ignored_signals(process: Pid) -> Vec<i32> {
+    let status = read(&format!("/proc/{process}/status")).unwrap_or_default();
+    let mask =
+        status.lines().find_map(|line| u128::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    (1..=128).filter(|number| mask.unwrap_or(0) >> (number - 1) & 1 == 1).collect()
+}
+
+/// The numbers of the real-time signals that the C library leaves to programs.
+#[cfg(feature = "agent")]
+pub(crate) fn real_time_signals() -> Vec<i32> {
+    (nix::libc::SIGRTMIN()..=nix::libc::SIGRTMAX()).collect()
+}
+
+/// Sends one of the [`real_time_signals`], if the process still exists.
+#[cfg(feature = "agent")]
+pub(crate) fn send_real_time_signal(process: Pid, number: i32) {
+    use rustix::process::{Pid, Signal, kill_process};
+    use rustix_libc_wrappers::process::SignalExt as _;
+    if let (Some(process), Some(signal)) = (Pid::from_raw(process.as_raw()), Signal::from_raw(number)) {
+        kill_process(process, signal).ok();
+    }
+}
+
+/// Has the kernel send a signal to this process when the thread that started it ends. That holds across `exec`, but not across
+/// `fork` or a change of user.
+#[cfg(feature = "agent")]
+pub(crate) fn signal_when_parent_dies(signal: nix::sys::signal::Signal) {
+    nix::sys::prctl::set_pdeathsig(signal).ok();
 }
 
 /// A random text that the kernel draws at each boot.

@@ -65,6 +65,12 @@ pub(crate) const fn listens_anywhere(_root: Pid) -> bool {
     false
 }
 
+/// Not known, so it is denied.
+#[cfg(feature = "agent")]
+pub(crate) const fn listens_itself(_port: u16) -> bool {
+    false
+}
+
 /// Says how to find the process that uses a UDP port.
 pub(crate) fn udp_port_holder(port: u16) -> String {
     format!("another process (see `lsof -nP -iUDP:{port}`)")
@@ -134,6 +140,26 @@ pub(crate) fn reserve(dir: &Path) -> io::Result<Option<Reservation>> {
 
 /// Does nothing: process 1 adopts orphans and reaps them.
 pub(crate) const fn adopt_orphans(_adopts: bool) {}
+
+/// None are known.
+#[cfg(feature = "agent")]
+pub(crate) const fn ignored_signals(_process: Pid) -> Vec<i32> {
+    Vec::new()
+}
+
+/// macOS has none.
+#[cfg(feature = "agent")]
+pub(crate) const fn real_time_signals() -> Vec<i32> {
+    Vec::new()
+}
+
+/// Does nothing: there are no such signals.
+#[cfg(feature = "agent")]
+pub(crate) const fn send_real_time_signal(_process: Pid, _number: i32) {}
+
+/// Does nothing: only Linux can do that.
+#[cfg(feature = "agent")]
+pub(crate) const fn signal_when_parent_dies(_signal: nix::sys::signal::Signal) {}
 
 /// Does nothing: an agent is never process 1 here.
 #[cfg(feature = "agent")]

@@ -257,6 +257,125 @@ fn successor_on_the_same_port_is_not_ready_because_of_the_draining_server() {
     assert_eq!(run(&place, &["wait", "web"]).out, format!("127.0.0.1:{port}\n"));
 }
 
+/// The check passes while a file exists, and runs too seldom to notice by itself that the server has changed.
+#[test]
+fn deployment_on_one_port_is_ready_only_because_of_the_new_server() {
+    for (has_own_check, has_defined_check) in [(false, false), (true, false), (false, true), (true, true)] {
+        let (place, [port]) = (Place::new(), free_ports());
+        let (healthy, file) = (place.path("healthy"), place.path("web.toml"));
+        let script = format!("test -e {} || exit 2", healthy.display());
+        let check = format!("[[service.checks]]\nargs = ['sh', '-c', '{script}']\ninterval = '8760h'\n");
+        let definition = format!("[[service]]\nname = 'web'\nport = {port}\n{check}");
+        fs::write(&file, if has_defined_check { &definition } else { "" }).expect("is written");
+        fs::write(&healthy, "").expect("is written");
+        let agent = place.start("one", &["--enable-script-checks", "--config", &file.display().to_string()]);
+        let port_text = port.to_string();
+        let mut flags = vec!["--id", "web", "--port", &port_text];
+        if has_own_check {
+            flags.extend(["--check-script", &script, "--interval", "8760h"]);
+        }
+        let mut old = HeldServer::start(ClientKind::Command, &place, port, &flags);
+        old.open_port();
+        let owner = old.process.id().to_string();
+        assert_eq!(run(&place, &["wait", "web", "--pid", &owner]).code, Some(0));
+        // The old holder reports its listener a moment after it appears.
+        let claim = format!(r#"{{"Service": {{"Name": "web", "Port": {port}}}, "Phase": "starting"}}"#);
+        let is_taken =
+            || (agent.put(&format!("{HOLDERS}/7"), &claim).json()["PortTaken"] == true).then_some(());
+        support::poll(PATIENCE, is_taken).expect("the old holder reports its listener");
+        support::Answer::read(agent.send("DELETE", &format!("{HOLDERS}/7"), ""));
+
+        let mut new = HeldServer::start(ClientKind::Command, &place, port, &flags);
+        wait_for_holder(&agent, port, "starting");
+        let owner = new.process.id().to_string();
+        let wait = |timeout| run(&place, &["wait", "web", "--pid", &owner, "--timeout", timeout]).code;
+        assert_eq!(wait("500ms"), Some(1), "{flags:?}");
+        fs::remove_file(&healthy).expect("is there");
+        old.stop();
+        assert_eq!(ports(&agent), [0; 0], "{flags:?}");
+        new.open_port();
+
+        if has_own_check || has_defined_check {
+            wait_for_holder(&agent, port, "ready");
+            assert_eq!(wait("500ms"), Some(1), "{flags:?}: the new server fails the check");
+            fs::write(&healthy, "").expect("is written");
+        }
+        assert_eq!(wait("15s"), Some(0), "{flags:?}");
+    }
+}
+
+#[test]
+fn explicit_weight_overrides_the_definition_even_after_a_restart() {
+    for (flags, expected) in [(&["--weight", "1"][..], 1), (&["--weight", "2"], 2), (&["--tag", "a"], 10)] {
+        let place = Place::new();
+        let file = place.path("web.toml").display().to_string();
+        fs::write(&file, "[[service]]\nname = 'web'\nweights = { passing = 10, warning = 1 }")
+            .expect("is written");
+        let agent = place.start("one", &["--config", &file]);
+        let _server = HeldServer::start(ClientKind::Command, &place, 0, &[&["--id", "web"], flags].concat());
+        wait_for_holder(&agent, 0, "ready");
+        let weight = |agent: &Agent| agent.get("/v1/agent/service/web").json()["Weights"]["Passing"].clone();
+        assert_eq!(weight(&agent), expected);
+
+        agent.kill();
+
+        assert_eq!(weight(&place.start("one", &["--config", &file])), expected);
+    }
+}
+
+#[test]
+fn default_weight_of_a_released_client_overrides_nothing() {
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    agent.put("/v1/agent/service/register", r#"{"Name": "web", "Weights": {"Passing": 10, "Warning": 1}}"#);
+
+    agent.put(
+        &format!("{HOLDERS}/7"),
+        r#"{"Service": {"Name": "web", "Weights": {"Passing": 1, "Warning": 1}}}"#,
+    );
+
+    assert_eq!(holders_of(&agent).len(), 1);
+    assert_eq!(agent.get("/v1/agent/service/web").json()["Weights"]["Passing"], 10);
+}
+
+#[test]
+fn command_warns_if_no_check_covers_its_port() {
+    let (place, [blue, green]) = (Place::new(), free_ports());
+    let agent = place.start("one", &[]);
+    let own_check = format!("--check-tcp 127.0.0.1:{green}");
+    for (defined_port, port, more, warns) in [
+        (blue, blue, "", false),
+        (blue, green, "", true),
+        (blue, green, own_check.as_str(), false),
+        (0, blue, "", false),
+        (0, green, "", true),
+    ] {
+        let check = format!(r#"{{"HTTP": "http://127.0.0.1:{blue}/", "Interval": "1h"}}"#);
+        agent.put(
+            "/v1/agent/service/register",
+            &format!(r#"{{"Name": "web", "Port": {defined_port}, "Check": {check}}}"#),
+        );
+        let line =
+            format!("run web --socket {} --id web --port {port} {more} -- true", agent.socket().display());
+
+        let said = support::finish(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>()).err;
+
+        assert_eq!(said.contains(&format!("does not cover port {port}")), warns, "{line}: {said}");
+    }
+}
+
+#[test]
+fn heartbeat_that_names_an_instance_is_told_its_check() {
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    agent.put("/v1/agent/service/register", r#"{"Name": "cart", "Check": {"TTL": "1h"}}"#);
+
+    let [known, unknown] = ["cart", "shop"].map(|id| agent.put(&format!("/v1/agent/check/pass/{id}"), ""));
+
+    assert!(known.status == 404 && known.body.ends_with(r#"Did you mean "service:cart"?"#), "{known:?}");
+    assert!(unknown.status == 404 && !unknown.body.contains("mean"), "{unknown:?}");
+}
+
 #[test]
 fn definition_waits_for_the_port_of_its_command_and_outlives_it() {
     let (place, [port]) = (Place::new(), free_ports());

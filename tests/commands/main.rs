@@ -23,3 +23,4 @@ mod pods;
 #[cfg(target_os = "linux")]
 mod sandbox;
 mod simulate;
+mod transparency;

@@ -19,7 +19,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// After this time without a connection, another socket is enough: one for UDP, or behind NAT one at another port.
 const TCP_MAX: Duration = Duration::from_secs(5);
 /// How long a command is watched for its listener. Some never have one, such as a reverse tunnel.
-pub(super) const LISTENER_MAX: Duration = Duration::from_secs(120);
+const LISTENER_MAX: Duration = Duration::from_secs(120);
 
 /// The port of one command, which is this process or one of its descendants.
 pub(super) struct CommandPort {

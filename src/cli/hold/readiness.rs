@@ -2,15 +2,20 @@
 //!
 //! Usually that is when its port accepts connections. But during a restart on the same port, the previous server still
 //! accepts them. The agent says when that can be the case, and the command is then ready only once one of its own
-//! processes listens, or the other holder is gone.
+//! processes listens, or the other holder is gone. The agent knows because each holder reports its own listener.
+//!
+//! A socket that a service manager has passed accepts connections before the command has even started. The command is then ready
+//! once it takes a connection from that socket's queue.
 
-use super::port::{CommandPort, LISTENER_MAX};
+use super::port::CommandPort;
 use crate::client::{ClaimPhase, ClaimStanding, Claimant, Client, ListenerOwner};
 use crate::os;
+use crate::os::listeners::TcpListeners;
 use nix::unistd::Pid;
 use std::convert::Infallible;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// Limits of the pause between two connections to a port that does not answer. It grows with the time so far.
@@ -29,11 +34,22 @@ pub(super) struct Readiness {
     was_closed: AtomicBool,
     /// The port, if it was open before the command started and no note has said so yet.
     foreign_port: AtomicU16,
+    /// Whether a service manager has passed sockets to this process.
+    has_passed_sockets: bool,
+    /// The length of a passed socket's queue when it was last seen.
+    queued: Mutex<Option<u64>>,
 }
 
 impl Readiness {
     pub(super) fn new(client: Client, has_checks: bool) -> Self {
-        Self { port: CommandPort::new(client), has_checks, was_closed: false.into(), foreign_port: 0.into() }
+        Self {
+            port: CommandPort::new(client),
+            has_checks,
+            was_closed: false.into(),
+            foreign_port: 0.into(),
+            has_passed_sockets: std::env::var_os("LISTEN_FDS").is_some(),
+            queued: Mutex::default(),
+        }
     }
 
     /// Looks at the port before the command can open it, and reports a command as ready that has nothing to wait for.
@@ -62,8 +78,9 @@ impl Readiness {
                 claimant.id()
             ));
         }
-        if self.has_checks
-            && let Some(error) = self.refusal_despite_listener(claimant).await
+        if let Some(standing) = self.report_own_listener(claimant).await
+            && self.has_checks
+            && let Some(error) = self.refusal_despite_listener(&standing).await
         {
             note(format!(
                 "{} listens on its port, but not at the address that callers get ({error}); have it listen on that \
@@ -74,27 +91,50 @@ impl Readiness {
         std::future::pending().await
     }
 
-    /// Waits for the command's listener, and tries the instance's address once. A check of 127.0.0.1 also passes for a
-    /// server that listens on loopback alone.
-    async fn refusal_despite_listener(&self, claimant: &Claimant) -> Option<io::Error> {
-        let ClaimStanding { address, port, .. } = claimant.standing().filter(|it| it.port != 0)?;
-        while !os::listens_below(Pid::this(), port) {
-            if self.port.waited() > LISTENER_MAX {
-                return None;
-            }
-            tokio::time::sleep(PAUSE_MAX).await;
+    /// Waits for the command's listener, and tells the agent. A command with checks is ready long before it has one, and its
+    /// successor must not mistake this server for its own.
+    async fn report_own_listener(&self, claimant: &Claimant) -> Option<ClaimStanding> {
+        let standing = claimant.standing().filter(|it| it.port != 0)?;
+        while !os::listens_below(Pid::this(), standing.port) {
+            // Some commands never listen, such as `docker run`, so this pause has no upper limit.
+            tokio::time::sleep((self.port.waited() / 20).max(PAUSE_MIN)).await;
         }
-        let error = self.port.accepts(&address, port).await.err()?;
+        claimant.advance(ClaimPhase::Ready, ListenerOwner::Holder);
+        Some(standing)
+    }
+
+    /// Tries the instance's address once. A check of 127.0.0.1 also passes for a server that listens on loopback alone.
+    async fn refusal_despite_listener(&self, standing: &ClaimStanding) -> Option<io::Error> {
+        let port = standing.port;
+        let error = self.port.accepts(&standing.address, port).await.err()?;
         // The command may have exited meanwhile.
         (error.kind() == io::ErrorKind::ConnectionRefused && os::listens_below(Pid::this(), port))
             .then_some(error)
+    }
+
+    /// Succeeds once the queue of a passed socket has shrunk, which only `accept` can cause. The first call adds a connection.
+    async fn await_accept(&self, address: &str, port: u16) -> io::Result<()> {
+        let queued = || self.queued.lock().unwrap_or_else(PoisonError::into_inner);
+        if queued().is_none() {
+            self.port.accepts(address, port).await?;
+        }
+        let now = TcpListeners::open().map_or(0, |mut listeners| listeners.waiting(port));
+        match queued().replace(now) {
+            Some(before) if now == 0 || now < before => Ok(()),
+            _ => Err(io::Error::other(format!(
+                "the command has not accepted a connection at port {port} from the socket that it was passed"
+            ))),
+        }
     }
 
     /// Reports the command as ready, or returns why it is not.
     async fn probe(&self, claimant: &Claimant, standing: &ClaimStanding) -> io::Result<()> {
         let ClaimStanding { address, port, port_taken, .. } = standing;
         let mut listener = ListenerOwner::Unknown;
-        if *port != 0 {
+        if *port != 0 && self.has_passed_sockets && os::listens_itself(*port) {
+            self.await_accept(address, *port).await?;
+            listener = ListenerOwner::Holder;
+        } else if *port != 0 {
             let connected = self.port.accepts(address, *port).await;
             let was_closed = self.was_closed.fetch_or(connected.is_err(), Ordering::Relaxed);
             let is_refused =

@@ -6,19 +6,21 @@
 //! The drawback is that the terminal treats the command as a background job. If the command reads from the
 //! terminal or sets its modes, the kernel stops it. This module then makes the command's group the foreground
 //! group and continues it. From then on, Ctrl-C goes to the command directly. Ctrl-Z stops both processes,
-//! and
-//! `fg` continues both.
+//! and `fg` continues both.
 //!
 //! The caller decides when the command has to end.
 
+use super::signals::CommandSignal;
+use super::steps;
 use crate::os;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill, killpg, raise};
 use nix::unistd::{Pid, getpgrp, getsid, tcgetpgrp, tcsetpgrp};
 use rustix::process::WaitIdOptions;
+use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::process::ExitStatus;
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::signal::unix::{Signal as Arrivals, SignalKind, signal};
 
 /// A running command.
@@ -34,14 +36,19 @@ pub(super) struct ChildJob {
 }
 
 impl ChildJob {
-    pub(super) fn start(mut command: Command) -> io::Result<Self> {
-        let children = signal(SignalKind::child())?;
-        let child = command.process_group(0).spawn()?;
+    pub(super) fn start(words: &[OsString]) -> io::Result<Self> {
+        // The handler must not miss an early stop, but it would keep the command from inheriting "ignore".
+        let is_ignored = os::ignored_signals(Pid::this()).contains(&(Signal::SIGCHLD as i32));
+        let early = if is_ignored { None } else { Some(signal(SignalKind::child())?) };
+        let child = steps::spawn_command(words)?;
+        let children = early.map_or_else(|| signal(SignalKind::child()), Ok)?;
         let id = child.id().and_then(|id| i32::try_from(id).ok());
         let group = Pid::from_raw(id.ok_or(io::ErrorKind::NotFound)?);
-        // Services have no terminal.
-        let terminal = File::options().read(true).write(true).open("/dev/tty").ok();
-        Ok(Self { child, group, children, terminal, has_terminal: false })
+        Ok(Self { child, group, children, terminal: controlling_terminal(), has_terminal: false })
+    }
+
+    pub(super) const fn id(&self) -> Pid {
+        self.group
     }
 
     /// Waits until the command ends. Cancel-safe.
@@ -54,10 +61,28 @@ impl ChildJob {
         }
     }
 
+    /// Passes on a signal that this process has received.
+    pub(super) fn forward(&mut self, signal: CommandSignal) {
+        match signal {
+            CommandSignal::Named(signal) => self.signal(signal),
+            CommandSignal::RealTime(number) if self.child.id().is_some() => {
+                os::send_real_time_signal(self.group, number);
+            }
+            CommandSignal::RealTime(_) => {}
+        }
+    }
+
+    /// Sends a signal of this process's own to the command alone.
+    pub(super) fn send(&self, signal: Signal) {
+        if self.child.id().is_some() {
+            kill(self.group, signal).ok();
+        }
+    }
+
     /// Forwards a signal. Signals from the terminal's keys go to the whole group, as they would without this
     /// process. Other signals go to the command only, which is responsible for its children. SIGTSTP also
     /// stops this process until it is continued.
-    pub(super) fn signal(&mut self, signal: Signal) {
+    fn signal(&mut self, signal: Signal) {
         if signal == Signal::SIGTSTP && !has_job_control() {
             return;
         }
@@ -81,13 +106,13 @@ impl ChildJob {
     fn is_for_group(&self, signal: Signal) -> bool {
         match signal {
             Signal::SIGTSTP | Signal::SIGCONT => true,
-            Signal::SIGTERM => false,
+            Signal::SIGINT | Signal::SIGQUIT | Signal::SIGWINCH => self.is_in_foreground(),
             // A terminal that hung up cannot be queried any more, so an error means that it sent the signal.
             Signal::SIGHUP => self
                 .terminal
                 .as_ref()
                 .is_some_and(|terminal| tcgetpgrp(terminal).map_or(true, |group| group == getpgrp())),
-            _ => self.is_in_foreground(),
+            _ => false,
         }
     }
 
@@ -139,6 +164,11 @@ impl Drop for ChildJob {
             self.set_foreground(getpgrp());
         }
     }
+}
+
+/// Services have none.
+pub(super) fn controlling_terminal() -> Option<File> {
+    File::options().read(true).write(true).open("/dev/tty").ok()
 }
 
 /// Whether a shell can continue this process after it was stopped. That is not the case in the process group

@@ -1,10 +1,18 @@
-//! `heartbeat ID-or-NAME -- CMD`: keeps a service registered while a command runs.
+//! `shoal run NAME -- CMD`: keeps a service registered while a command runs.
 //!
-//! This module starts the command, drains its instance at the first signal, and deregisters it when the command
+//! This module starts the command, drains its instance at the first signal to stop, and deregisters it when the command
 //! ends. Meanwhile [`Hold`] keeps the instance registered. Errors of the agent never stop the command, and the
 //! command's exit code is the result.
+//!
+//! To a supervisor, this process should look like the command itself. `tests/commands/transparency.rs` compares the two, and
+//! lists the intended differences.
 
 mod job;
+mod signals;
+mod steps;
+
+pub(super) use signals::{SignalInbox, stop_signal};
+pub(super) use steps::run_step;
 
 use super::Exit;
 use super::heartbeat::Heartbeat;
@@ -13,54 +21,50 @@ use crate::client::Client;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::follow::exit::describe_exit;
+use crate::os;
 use job::ChildJob;
-use nix::sys::signal::{SigSet, Signal};
-use std::io;
+use nix::sys::signal::Signal;
+use signals::CommandSignal;
+use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
 use std::pin::{Pin, pin};
 use std::process::ExitStatus;
 use std::time::Duration;
-use tokio::process::Command;
+use steps::Reaper;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Sleep;
 
 /// Time limit for a heartbeat that has begun when the command ends.
 const STOP_MAX: Duration = Duration::from_secs(2);
-/// The exit codes of shells for a missing command, and for one that cannot be executed.
-const NOT_FOUND: u8 = 127;
-const NOT_EXECUTABLE: u8 = 126;
 
 /// Runs the command until it ends, and keeps the instance registered meanwhile.
 pub(super) async fn run_command(
     args: Heartbeat,
     client: &Client,
-    mut signals: mpsc::UnboundedReceiver<Signal>,
+    mut signals: SignalInbox,
     output: &mut Output<'_>,
 ) -> Result<Exit, CliFailure> {
-    let (program, rest) = args.command.split_first().expect("a command was given");
-    let mut command = Command::new(program);
-    command.args(rest);
-    let program = program.to_string_lossy().into_owned();
+    let program = args.command.first().expect("a command was given").to_string_lossy().into_owned();
     // Register first, so that the command does not start if the agent refuses the registration.
     let held = Hold::start(args.clone(), client.clone(), output).await?;
-    let mut job = match ChildJob::start(command) {
+    let mut job = match ChildJob::start(&args.command) {
         Ok(job) => job,
-        Err(e) => {
-            held.release(CommandEnd::Crashed, &format!("cannot run {program}: {e}"), output).await;
-            let hint = if program.contains(' ') { "; omit the quotes, or write -- sh -c '...'" } else { "" };
-            output.error(format_args!("cannot run {program}: {e}{hint}"));
-            let code = if e.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
+        Err(error) => {
+            let (message, code) = steps::start_failure(&program, &error);
+            held.release(CommandEnd::Crashed, &message, output).await;
+            output.error(message);
             return Ok(Exit::Command(code));
         }
     };
+    signals.handle_ignored();
     let (note, mut notes) = mpsc::unbounded_channel();
     let (stop, stopped) = oneshot::channel();
-    let mut received = SigSet::empty();
+    let mut received = BTreeSet::new();
+    let (mut is_stopping, mut reaper) = (false, None);
     let ended = {
         let mut keeping = pin!(held.keep(stopped, note));
-        // The signal to forward when the drain time is over.
+        // The signal that began the drain, until the drain time is over.
         let mut draining: Option<(Signal, Pin<Box<Sleep>>)> = None;
-        let mut drained = false;
         let ended = loop {
             let over = async {
                 match &mut draining {
@@ -75,22 +79,30 @@ pub(super) async fn run_command(
                 ended = job.ended() => break ended,
                 signal = over => {
                     draining = None;
-                    job.signal(signal);
+                    stop_command(&mut job, signal, args.stop_signal, &signals);
                 }
-                Some(signal) = signals.recv() => {
-                    received.add(signal);
-                    let ends = matches!(signal, Signal::SIGINT | Signal::SIGTERM);
-                    if ends && !std::mem::replace(&mut drained, true) {
-                        held.begin_drain(output).await;
-                        draining = Some((signal, Box::pin(tokio::time::sleep(held.drain))));
-                    } else {
-                        job.signal(signal);
+                signal = signals.next() => {
+                    received.insert(signal.number());
+                    match signal {
+                        CommandSignal::Named(signal) if asks_to_stop(signal, args.stop_signal) => {
+                            if std::mem::replace(&mut is_stopping, true) {
+                                stop_command(&mut job, signal, None, &signals);
+                            } else {
+                                reaper = Reaper::start(job.id());
+                                held.begin_drain(output).await;
+                                draining = Some((signal, Box::pin(tokio::time::sleep(held.drain))));
+                            }
+                        }
+                        _ => job.forward(signal),
                     }
                 }
                 Some(note) = notes.recv() => output.note(note),
                 () = &mut keeping => unreachable!("heartbeats end only when they are stopped"),
             }
         };
+        if let Some(reaper) = reaper {
+            reaper.dismiss().await;
+        }
         // A registration that has begun is completed first, so that it cannot overtake the deregistration.
         stop.send(()).ok();
         tokio::time::timeout(STOP_MAX, keeping).await.ok();
@@ -98,27 +110,46 @@ pub(super) async fn run_command(
     };
     let how = ended.as_ref().map_or_else(ToString::to_string, |status| describe_exit(*status));
     // systemd signals both processes, and the command may react first.
-    while let Ok(signal) = signals.try_recv() {
-        received.add(signal);
+    while let Some(signal) = signals.try_next() {
+        received.insert(signal.number());
     }
-    let end = ended.as_ref().map_or(CommandEnd::Crashed, |status| end_of(exit_code(*status), received));
+    let end = match &ended {
+        Ok(_) if is_stopping => CommandEnd::Intended,
+        Ok(status) => end_of(exit_code(*status), &received),
+        Err(_) => CommandEnd::Crashed,
+    };
     held.release(end, &format!("its process stopped: {how}"), output).await;
     let status = ended.map_err(|e| CliFailure::no(format!("cannot wait for {program}: {e}")))?;
     Ok(Exit::Command(exit_code(status)))
 }
 
-/// `received` has the signals that this process got. Ctrl-C and `kill` can also reach the command directly. SIGHUP and SIGQUIT
-/// only make many servers reload or dump their threads, so they excuse no later crash.
-fn end_of(code: u8, received: SigSet) -> CommandEnd {
-    let died_of = |signal: Signal| i32::from(code) == 128 + signal as i32;
-    let was_stopped = [Signal::SIGINT, Signal::SIGTERM]
-        .into_iter()
-        .any(|signal| received.contains(signal) || died_of(signal));
-    if code == 0 || was_stopped || received.iter().any(died_of) {
-        CommandEnd::Intended
+/// The command's own stop signal counts too, because it would otherwise stop the command without a drain.
+fn asks_to_stop(signal: Signal, stop_signal: Option<Signal>) -> bool {
+    matches!(signal, Signal::SIGINT | Signal::SIGTERM) || Some(signal) == stop_signal
+}
+
+/// Passes on the `received` request to stop, as `stop_signal` if there is one.
+fn stop_command(job: &mut ChildJob, received: Signal, stop_signal: Option<Signal>, signals: &SignalInbox) {
+    let signal = stop_signal.unwrap_or(received);
+    // A script's background job ignores SIGINT. A drain is final, so that command would run on outside lookups.
+    if signals.was_ignored(signal) && os::ignored_signals(job.id()).contains(&(signal as i32)) {
+        job.send(Signal::SIGTERM);
+    } else if signal == received {
+        job.forward(CommandSignal::Named(signal));
     } else {
-        CommandEnd::Crashed
+        job.send(signal);
     }
+}
+
+/// `received` has the numbers of the signals that this process got. Ctrl-C and `kill` can also reach the command directly. SIGHUP
+/// and SIGQUIT only make many servers reload or dump their threads, so they excuse no later crash. Nobody sends the other signals
+/// to stop a server, so dying of one is a crash.
+fn end_of(code: u8, received: &BTreeSet<i32>) -> CommandEnd {
+    let died_of = |signal: Signal| i32::from(code) == 128 + signal as i32;
+    let was_received = |signal: Signal| received.contains(&(signal as i32));
+    let was_stopped = [Signal::SIGINT, Signal::SIGTERM].into_iter().any(|it| was_received(it) || died_of(it))
+        || [Signal::SIGHUP, Signal::SIGQUIT].into_iter().any(|it| was_received(it) && died_of(it));
+    if code == 0 || was_stopped { CommandEnd::Intended } else { CommandEnd::Crashed }
 }
 
 fn exit_code(status: ExitStatus) -> u8 {
@@ -144,11 +175,7 @@ mod tests {
         Line::try_parse_from([&["heartbeat"], line].concat()).expect("valid flags").heartbeat
     }
 
-    async fn run(
-        agent: &TestAgent,
-        line: &[&str],
-        signals: mpsc::UnboundedReceiver<Signal>,
-    ) -> (Exit, String) {
+    async fn run(agent: &TestAgent, line: &[&str], signals: SignalInbox) -> (Exit, String) {
         let (mut out, mut err) = (Vec::new(), Vec::new());
         let mut output = Output::new(&mut out, &mut err);
         let client = Client::connect(agent.socket()).expect("a path");
@@ -156,8 +183,15 @@ mod tests {
         (exit, String::from_utf8(err).expect("text"))
     }
 
-    fn no_signals() -> mpsc::UnboundedReceiver<Signal> {
-        mpsc::unbounded_channel().1
+    const TERM: CommandSignal = CommandSignal::Named(Signal::SIGTERM);
+
+    fn no_signals() -> SignalInbox {
+        SignalInbox::without_handlers()
+    }
+
+    fn signal_channel() -> (mpsc::UnboundedSender<CommandSignal>, SignalInbox) {
+        let inbox = SignalInbox::without_handlers();
+        (inbox.sender(), inbox)
     }
 
     #[tokio::test]
@@ -175,8 +209,9 @@ mod tests {
 
     #[test]
     fn only_a_failure_that_nobody_asked_for_is_a_crash() {
-        use Signal::{SIGHUP, SIGTERM};
-        let end = |code, signal: Option<Signal>| end_of(code, signal.into_iter().collect());
+        use Signal::{SIGABRT, SIGHUP, SIGTERM};
+        let end =
+            |code, signal: Option<Signal>| end_of(code, &signal.map(|it| it as i32).into_iter().collect());
         for (code, signal) in [
             (0, None),
             (130, None),
@@ -187,7 +222,8 @@ mod tests {
         ] {
             assert_eq!(end(code, signal), CommandEnd::Intended, "{code} {signal:?}");
         }
-        for (code, signal) in [(1, None), (137, None), (139, None), (139, Some(SIGHUP))] {
+        for (code, signal) in [(1, None), (137, None), (139, None), (139, Some(SIGHUP)), (134, Some(SIGABRT))]
+        {
             assert_eq!(end(code, signal), CommandEnd::Crashed, "{code} {signal:?}");
         }
     }
@@ -195,10 +231,10 @@ mod tests {
     #[tokio::test]
     async fn forwards_signals_to_the_command() {
         let agent = TestAgent::start();
-        let (signal, signals) = mpsc::unbounded_channel();
+        let (signal, signals) = signal_channel();
         // The signal waits in the queue until the command runs. The test expects its default action, because
         // a shell might not have set a trap by then.
-        signal.send(Signal::SIGTERM).expect("the receiver is alive");
+        signal.send(TERM).expect("the receiver is alive");
         let (exit, _) = run(&agent, &["web", "--", "/bin/sleep", "30"], signals).await;
         assert_eq!(exit, Exit::Command(128 + 15));
         assert_eq!(agent.local().services.len(), 0);
@@ -207,8 +243,8 @@ mod tests {
     #[tokio::test]
     async fn first_signal_drains_the_instance_and_second_is_forwarded_at_once() {
         let agent = TestAgent::without_claims();
-        let (signal, signals) = mpsc::unbounded_channel();
-        signal.send(Signal::SIGTERM).expect("the receiver is alive");
+        let (signal, signals) = signal_channel();
+        signal.send(TERM).expect("the receiver is alive");
         let started = tokio::time::Instant::now();
         let line = ["web", "--drain", "300ms", "--", "/bin/sleep", "30"];
         let (exit, _) = run(&agent, &line, signals).await;
@@ -217,9 +253,9 @@ mod tests {
         assert_eq!(agent.asked("PUT /v1/agent/service/maintenance/web?enable=true"), 1);
         assert_eq!(agent.local().services.len(), 0);
 
-        let (signal, signals) = mpsc::unbounded_channel();
+        let (signal, signals) = signal_channel();
         for _ in 0..2 {
-            signal.send(Signal::SIGTERM).expect("the receiver is alive");
+            signal.send(TERM).expect("the receiver is alive");
         }
         let line = ["web", "--drain", "1h", "--", "/bin/sleep", "30"];
         assert_eq!(run(&agent, &line, signals).await.0, Exit::Command(128 + 15));
