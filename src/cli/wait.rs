@@ -24,12 +24,12 @@ const PAUSE: Duration = Duration::from_millis(50);
     Instances on other hosts are ignored, and a standby counts like any other instance. The command\n\
     keeps waiting while the agent restarts.\n\n\
     With --pid, that process or one of its descendants must listen on the instance's port or be its\n\
-    current holder (a process such as `shoal heartbeat` that keeps the instance alive). Either way, the\n\
+    current holder (a process such as `shoal run` that keeps the instance alive). Either way, the\n\
     port must be open. A previous server that is still listening on the port does not count.\n\n\
     JSON fields: id, address, port, status.\n\
     Exit status 1: the timeout has expired, or the process given with --pid has exited.\n\n\
     Examples:\n  shoal wait web\n  \
-    shoal heartbeat web --port 8081 -- ./serve & shoal wait web --port 8081 --pid $! && kill $blue"
+    shoal run web --port 8081 -- ./serve & shoal wait web --port 8081 --pid $! && kill $blue"
 )]
 pub struct Wait {
     /// Name of the service

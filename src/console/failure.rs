@@ -74,7 +74,8 @@ impl From<Error> for CliFailure {
         };
         let elsewhere = match &error {
             Error::NoAgent { path, source } if source.kind() == io::ErrorKind::NotFound => {
-                agent_of_root(Path::new(path), &default_socket_path())
+                let of_root = default_socket_path_for(|_| None, 0);
+                agent_of_root(Path::new(path), &default_socket_path(), &of_root)
             }
             _ => String::new(),
         };
@@ -87,10 +88,9 @@ fn is_host_and_port(path: &str) -> bool {
 }
 
 /// Returns a hint to use `sudo` if `path` is `own`, the default socket of a user other than root. An agent that was
-/// started with `sudo` has another default socket.
-fn agent_of_root(path: &Path, own: &Path) -> String {
-    let of_root = default_socket_path_for(|_| None, 0);
-    if path != own || path == of_root {
+/// started with `sudo` has the default socket `of_root`, whose directory other users may be unable to search.
+fn agent_of_root(path: &Path, own: &Path, of_root: &Path) -> String {
+    if path != own || path == of_root || matches!(of_root.try_exists(), Ok(false)) {
         return String::new();
     }
     format!(
@@ -106,11 +106,15 @@ mod tests {
 
     #[test]
     fn missing_default_socket_of_an_ordinary_user_suggests_sudo() {
-        let hint = |path: &str, own: &str| agent_of_root(Path::new(path), Path::new(own));
-        let (own, of_root) = ("/run/user/1000/shoal/agent.sock", "/run/shoal/agent.sock");
-        assert!(hint(own, own).contains("is /run/shoal/agent.sock: run this command with sudo"));
-        assert!(hint(of_root, of_root).is_empty(), "root has this default itself");
-        assert!(hint("/tmp/other.sock", own).is_empty(), "the user named another socket");
+        let dir = tempfile::tempdir().expect("a directory");
+        let (own, of_root) = (Path::new("/run/user/1000/shoal/agent.sock"), dir.path().join("agent.sock"));
+        let hint = |path: &Path, own: &Path| agent_of_root(path, own, &of_root);
+        assert!(hint(own, own).is_empty(), "the system has no agent either");
+
+        std::fs::write(&of_root, "").expect("is written");
+        assert!(hint(own, own).contains(&format!("is {}: run this command with sudo", of_root.display())));
+        assert!(hint(&of_root, &of_root).is_empty(), "root has this default itself");
+        assert!(hint(Path::new("/tmp/other.sock"), own).is_empty(), "the user named another socket");
     }
 
     #[test]

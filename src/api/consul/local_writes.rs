@@ -283,7 +283,20 @@ pub(crate) async fn heartbeat(call: Call, status: CheckStatus) -> HandlerResult 
     let output = call.query.get("note").to_owned();
     relay_heartbeat(&call, status, &output)?;
     let id = call.check_id()?;
-    call.command(LocalCommand::UpdateCheck { id, status, output }).await
+    let hint = hint_for_instance_id(&call, &id);
+    call.command(LocalCommand::UpdateCheck { id, status, output }).await.map_err(hint)
+}
+
+/// Names the instance's check in the error for a heartbeat that names the instance.
+fn hint_for_instance_id(call: &Call, id: &CheckId) -> impl FnOnce(Failure) -> Failure + use<> {
+    let meant = format!("service:{id}");
+    let exists = call.app.view.load().local().checks.contains_key(meant.as_str());
+    move |failure| match failure.status {
+        StatusCode::NOT_FOUND if exists => {
+            Failure::not_found(format!("{} Did you mean {meant:?}?", failure.text))
+        }
+        _ => failure,
+    }
 }
 
 pub(crate) async fn update_check(mut call: Call) -> HandlerResult {
@@ -299,7 +312,8 @@ pub(crate) async fn update_check(mut call: Call) -> HandlerResult {
     {
         call.app.holders.record_heartbeat(holder, &check.definition);
     }
-    call.command(command).await
+    let hint = hint_for_instance_id(&call, &id);
+    call.command(command).await.map_err(hint)
 }
 
 pub(crate) async fn service_maintenance(call: Call) -> HandlerResult {

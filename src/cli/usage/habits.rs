@@ -44,7 +44,7 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ),
     (
         "exec wrap supervise",
-        "`shoal heartbeat NAME --port PORT -- CMD` keeps a service registered while a command runs",
+        "`shoal run NAME --port PORT -- CMD` keeps a service registered while a command runs",
     ),
     ("pass beat keepalive", "`shoal heartbeat NAME` sends a heartbeat for a TTL check"),
     (
@@ -144,7 +144,7 @@ pub(super) const FLAGS: &[(&str, &str, &str)] = &[
     (AGENT, "config-file c f file", "use `--config FILE`"),
     ("config", "format json o output", "omit it: the command has only one output format"),
     (
-        "register heartbeat wait resolve services checks watch",
+        "register run heartbeat wait resolve services checks watch",
         "name service",
         "omit the flag: the name of the service is the first argument",
     ),
@@ -227,11 +227,12 @@ pub(super) const FLAGS: &[(&str, &str, &str)] = &[
 
 /// `config check` takes the agent's flags. Hints about settings come from the agent itself.
 pub(super) const AGENT: &str = "agent config";
-const REGISTERING: &str = "register heartbeat";
+const REGISTERING: &str = "register run heartbeat";
 
 /// What to tell somebody who gives a command one argument too many.
 pub(super) const ARGUMENTS: &[(&str, &str)] = &[
-    ("heartbeat run", "put `--` before the command to run: `shoal heartbeat web --port 8080 -- ./serve`"),
+    ("run", "put `--` before the command to run: `shoal run web --port 8080 -- ./serve`"),
+    ("heartbeat", "put `--` before the command to run: `shoal heartbeat web --port 8080 -- ./serve`"),
     (
         "register",
         "write `shoal register NAME PORT` or `shoal register NAME HOST:PORT`, and the rest as flags such as `--tag TAG`",

@@ -197,7 +197,7 @@ impl<'a> TypedLine<'a> {
             "this begins with a typographic dash: type two hyphens, as in `--format`".to_owned()
         } else if self.command.has_subcommands() {
             self.for_command(typed)
-        } else if is_port && lists("heartbeat wait", self.name()) {
+        } else if is_port && lists("run heartbeat wait", self.name()) {
             "use `--port PORT`".to_owned()
         } else if let Some((_, advice)) = ARGUMENTS.iter().find(|(commands, _)| lists(commands, self.name()))
         {

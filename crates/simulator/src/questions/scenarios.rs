@@ -243,7 +243,7 @@ pub(super) fn deployment(cluster: &ClusterOutline<'_>) -> Result<Rehearsal, Stri
     };
     let remedy = Remedy {
         change: "if each program is drained a second before it ends".to_owned(),
-        price: "Each stop then takes a second longer; `shoal heartbeat --drain` does that.".to_owned(),
+        price: "Each stop then takes a second longer; `shoal run --drain` does that.".to_owned(),
         faults: faults(1_000),
     };
     let lasts = AT + STEP * (STEPS_MAX as u64 + 1);
