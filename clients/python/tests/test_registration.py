@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import socket
 import threading
 import time
+from http.client import HTTPConnection
+from unittest.mock import patch
 
 import pytest
 from conftest import RealAgent, program, read_line, result, until
@@ -46,6 +49,17 @@ def test_registration_lasts_as_long_as_its_block() -> None:
         assert (instance.tags, instance.meta, instance.weight) == (("v2",), {"zone": "a"}, 3)
     assert statuses() == []
     registration.close()
+
+
+@pytest.mark.parametrize(("given", "sent"), [(None, 1), (1, 1), (3, 3)])
+def test_claim_says_whether_its_weight_was_given(given: int | None, sent: int) -> None:
+    with patch.object(HTTPConnection, "request", autospec=True, side_effect=HTTPConnection.request) as request:
+        (shoal.register("web") if given is None else shoal.register("web", weight=given)).close()
+    _, method, path, body, _ = request.call_args_list[0].args
+    claim = json.loads(body)
+    assert (method, path.rpartition("/")[0]) == ("PUT", "/v1/shoal/holders")
+    assert claim["Service"]["Weights"] == {"Passing": sent, "Warning": sent}
+    assert claim.get("SetsWeight", "absent") == ("absent" if given is None else True)
 
 
 def test_agent_runs_further_checks() -> None:

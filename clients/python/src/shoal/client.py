@@ -61,7 +61,7 @@ class Client:
         id: str | None = None,
         tags: Iterable[str] = (),
         meta: Mapping[str, str] | None = None,
-        weight: int = 1,
+        weight: int | None = None,
         priority: int = 0,
         all_instances: bool = False,
         single_writer: bool = False,
@@ -72,7 +72,8 @@ class Client:
 
         - `address`: IP address or host name. Defaults to this host's address.
         - `id`: unique on this host. By default the name, so a second instance on this host needs one.
-        - `weight`: share of traffic, relative to other instances.
+        - `weight`: share of traffic, relative to other instances. If given, it overrides the weight in a definition
+          with the same id. Otherwise the definition's weight applies, or else 1.
         - `priority`: above 0 for a standby, which is returned only if no instance with a lower number is usable.
         - `all_instances`: callers get every instance of the service, whatever its zone and priority.
         - `single_writer`: callers get an instance of the service only while it is the only one that passes.
@@ -91,6 +92,7 @@ class Client:
             meta["shoal-all-instances"] = "true"
         if single_writer:
             meta["shoal-single-writer"] = "true"
+        share = 1 if weight is None else weight
         definition = {
             "ID": id or name,
             "Name": name,
@@ -98,10 +100,10 @@ class Client:
             "Port": port,
             "Tags": list(tags),
             "Meta": meta,
-            "Weights": {"Passing": weight, "Warning": weight},
+            "Weights": {"Passing": share, "Warning": share},
             "Checks": [{**ttl_check(id or name, ttl), "DeregisterCriticalServiceAfter": REMOVED_AFTER}, *checks],
         }
-        return Registration(self._agent, definition, ttl)
+        return Registration(self._agent, definition, ttl, sets_weight=weight is not None)
 
     def register_service(self, name: str, url: str, *, ttl: float = 10.0) -> None:
         """Register the service at a URL, and send no heartbeats: the program has to call `send_heartbeat`.

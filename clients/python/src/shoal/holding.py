@@ -33,8 +33,9 @@ def put_heartbeat(agent: Agent, instance: str, holder: int | None = None) -> Non
 class Claim:
     """Holds an instance by repeating a claim. The agent decides whether it counts, and says why not."""
 
-    def __init__(self, agent: Agent, definition: Mapping[str, object]) -> None:
-        """Prepare the claim, without sending it yet."""
+    def __init__(self, agent: Agent, definition: Mapping[str, object], *, sets_weight: bool = False) -> None:
+        """Prepare the claim, without sending it yet. With `sets_weight`, even a weight of 1 overrides a definition."""
+        self._sets_weight = sets_weight
         self._agent, self._definition = agent, definition
         self._id = str(definition["ID"])
         self._path = f"/v1/shoal/holders/{secrets.randbits(63) + 1}"
@@ -62,8 +63,10 @@ class Claim:
             self._earlier.send_heartbeat()
 
     def _send(self) -> None:
-        body = as_json({"Service": self._definition, "PID": os.getpid(), "Receipt": self._receipt})
-        with self._agent.open("PUT", self._path, body) as response:
+        claim = {"Service": self._definition, "PID": os.getpid(), "Receipt": self._receipt}
+        if self._sets_weight:
+            claim["SetsWeight"] = True
+        with self._agent.open("PUT", self._path, as_json(claim)) as response:
             standing = json.load(response)
             self._receipt = standing["Receipt"]
             dismissed, maintenance = standing["Receipt"]["Dismissed"], standing["Maintenance"]

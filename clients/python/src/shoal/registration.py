@@ -43,11 +43,11 @@ class Registration:
     when that closes or crashes.
     """
 
-    def __init__(self, agent: Agent, definition: Mapping[str, object], ttl: float) -> None:
+    def __init__(self, agent: Agent, definition: Mapping[str, object], ttl: float, *, sets_weight: bool = False) -> None:
         """Register the instance, and start to send heartbeats."""
         self.id = str(definition["ID"])
         self._ttl = ttl
-        self._claim = Claim(agent, definition)
+        self._claim = Claim(agent, definition, sets_weight=sets_weight)
         self._process = os.getpid()
         self._is_closing = threading.Event()
         # This thread makes all further calls, so that no heartbeat can overtake the deregistration.
