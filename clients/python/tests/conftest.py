@@ -77,6 +77,10 @@ class RealAgent:
         """Send a signal to the agent."""
         self._process.send_signal(number)
 
+    def is_stopped(self) -> bool:
+        """Return whether SIGSTOP has taken effect."""
+        return "State:\tT" in Path(f"/proc/{self._process.pid}/status").read_text()
+
     def kill(self, *, forget: bool = False) -> None:
         """Kill the agent without a warning, and with `forget` also delete its state."""
         self._process.kill()

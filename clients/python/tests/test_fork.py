@@ -10,9 +10,11 @@ import subprocess
 import sys
 from http.client import HTTPConnection
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
-from conftest import PATIENCE, program, read_line, result, until
+from conftest import PATIENCE, RealAgent, program, read_line, result, until
 
 import shoal
 from shoal.sandbox import Host
@@ -78,6 +80,71 @@ def test_watch_that_has_begun_raises_in_a_forked_process_and_goes_on_in_its_pare
     code, out, errors = result(forks)
     assert (code, "interrupted" in errors) == (0, False)
     assert out == "this watch began before the process forked: call watch() again in this process\n1\n"
+
+
+@pytest.mark.parametrize("fork", ["os.fork", "hookless.fork"])
+def test_list_in_a_forked_process_warns_of_an_outage_and_recovers(
+    host: Host, monkeypatch: pytest.MonkeyPatch, fork: str
+) -> None:
+    monkeypatch.chdir(Path(__file__).parent)
+    move_stock(1)
+    forks = program(f"""if True:
+        import hookless, os, shoal, signal, time
+        stock = shoal.follow("stock")
+        print("following", flush=True)
+        input()
+        if {fork}():
+            stock.close()
+            os._exit(os.waitstatus_to_exitcode(os.wait()[1]))
+        import logging, sys
+        signal.alarm({PATIENCE:.0f})
+        logging.basicConfig(stream=sys.stdout, format="%(message)s")
+        print(stock.choose().port, flush=True)
+        while stock.choose().port != 2:
+            time.sleep(0.01)
+        os._exit(0)
+    """)
+    read_line(forks)
+    host.kill_agent()
+    assert forks.stdin
+    assert forks.stderr
+    assert "cannot watch stock" in forks.stderr.readline()
+    print(file=forks.stdin, flush=True)
+    assert read_line(forks).startswith("cannot watch stock; keeping the last known instances: no agent")
+    assert read_line(forks) == "1\n"
+    host.start_agent()
+    assert read_line(forks) == "the instances of stock are current again\n"
+    move_stock(2)
+    assert result(forks)[0] == 0
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_every_process_is_current_after_random_forks_and_threads(seed: int) -> None:
+    command = [sys.executable, str(Path(__file__).with_name("random_forks.py")), str(seed)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=4 * PATIENCE, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.fixture
+def _without_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Imitate a worker of uWSGI without `--enable-threads`. The system tests run the real one."""
+    monkeypatch.setitem(sys.modules, "uwsgi", SimpleNamespace(has_threads=0))
+
+
+@pytest.mark.usefixtures("_without_threads")
+def test_list_without_a_thread_is_current_and_rarely_waits_for_an_agent_that_hangs(
+    agent: RealAgent, caplog: pytest.LogCaptureFixture
+) -> None:
+    move_stock(1)
+    with shoal.follow("stock") as stock:
+        move_stock(2)
+        assert stock.choose().port == 2
+        agent.signal(signal.SIGSTOP)
+        until(agent.is_stopped)
+        with patch.object(HTTPConnection, "request", autospec=True, side_effect=HTTPConnection.request) as request:
+            assert {stock.choose().port for _ in range(20)} == {2}
+    assert sum("/service/stock" in call.args[2] for call in request.call_args_list) == 1
+    assert caplog.text.count("cannot watch stock") == 1
 
 
 def ask(port: int) -> tuple[int, int]:

@@ -8,18 +8,20 @@ import os
 import random
 import threading
 import time
-import weakref
 from collections.abc import Sequence
-from contextlib import suppress
 
 from shoal.catalog import Address, Instance, parse_choices, preferred
 from shoal.errors import Error, InvalidArgumentError, NoHealthyInstanceError, UnknownServiceError
+from shoal.process import suits_threads
 from shoal.transport import Agent, Interrupter, quoted, seconds
 
 _log = logging.getLogger("shoal")
 
 # Seconds between two requests for the list: after an answer, and after a failure.
 _PAUSE, _RETRY_PAUSE = 0.005, 0.5
+# Without a thread, callers make the requests. An agent that hangs may delay one of them by this many seconds, and the
+# following pause is this many times as long as the failed request took.
+_CALLER_WAIT_MAX, _CALLER_PAUSE_FACTOR = 1.0, 10
 
 
 def ranked_path(name: str, tag: str | None) -> str:
@@ -43,74 +45,134 @@ def choose_among(found: Sequence[Instance], name: str, tag: str | None) -> Addre
     return random.choices(best, weights if any(weights) else None)[0].address
 
 
+class _Follower:
+    """One process's copy of a list, and the thread that updates it. A forked process makes a new follower."""
+
+    def __init__(self, agent: Agent, name: str, tag: str | None, known: list[Instance] | Error) -> None:
+        self._agent, self._name, self._tag = agent, name, tag
+        self.known = known
+        # For each process ID, the follower that won the race to replace this one.
+        self.successors: dict[int, _Follower] = {}
+        self._process = os.getpid()
+        self._interrupter = Interrupter()
+        self._thread: threading.Thread | None = None
+        self._index = 0
+        self._has_warned = False
+        self._next_refresh = 0.0
+
+    def for_this_process(self) -> _Follower:
+        """Return a follower without a thread that begins with this list."""
+        return _Follower(self._agent, self._name, self._tag, self.known)
+
+    @property
+    def is_inherited(self) -> bool:
+        return self._process != os.getpid()
+
+    @property
+    def is_running(self) -> bool:
+        # After a fork without hooks, Python still reports the parent's threads as alive.
+        return not self.is_inherited and self._thread is not None and self._thread.is_alive()
+
+    def read(self, agent: Agent) -> None:
+        """Wait until the list differs from the known one, or for half of the time that the agent may take."""
+        wait = f"&index={self._index}&wait={int(agent.timeout * 500) + 1}ms"
+        with agent.open("GET", choices_path(self._name, self._tag) + wait, interrupter=self._interrupter) as answer:
+            self.known = parse_choices(json.load(answer))
+            if self._thread:
+                self._index = int(answer.headers.get("X-Consul-Index", 0))
+
+    def update(self, agent: Agent) -> bool:
+        """Read the list and return whether that worked. Log the start and the end of an outage."""
+        try:
+            self.read(agent)
+        except Error as error:
+            self._index = 0
+            if isinstance(self.known, Error):
+                self.known = error
+            elif not (self._has_warned or self._interrupter.is_interrupted or self.is_inherited):
+                self._has_warned = True
+                _log.warning("cannot watch %s; keeping the last known instances: %s", self._name, error)
+            return False
+        if self._has_warned:
+            self._has_warned = False
+            _log.warning("the instances of %s are current again", self._name)
+        return True
+
+    def refresh(self) -> None:
+        """Update the list for a caller in a process that cannot have a thread."""
+        started = time.monotonic()
+        if started >= self._next_refresh and not self.update(self._agent.within(_CALLER_WAIT_MAX)):
+            now = time.monotonic()
+            self._next_refresh = now + (now - started) * _CALLER_PAUSE_FACTOR
+
+    def start(self) -> None:
+        self._thread = threading.Thread(target=self._follow, name="shoal-follow", daemon=True)
+        self._thread.start()
+
+    def _follow(self) -> None:
+        pause = _PAUSE
+        while not self._interrupter.wait(pause) and not self.is_inherited:
+            self.update(self._agent)
+            pause = _PAUSE if self._index else _RETRY_PAUSE
+        if self.is_inherited:
+            # This is a greenlet that the fork has copied. `threading` has forgotten it, so its exit would raise.
+            threading.Event().wait()
+
+    def stop(self) -> None:
+        self._interrupter.interrupt()
+
+
 class Balancer:
     """The instances of one service, which a thread keeps up to date until `close` or the end of a `with` block.
 
-    Its methods read from memory, so threads and asyncio can use them. While the agent is away, the last list stays. In
-    a forked process, the first call waits for a fresh list and starts a new thread.
+    Its methods read from memory, so threads and asyncio can use them. While the agent is away, the last list stays and
+    a warning is logged. In a forked process, the first call waits for a fresh list and starts a new thread. In uWSGI's
+    master, and in its workers if threads are disabled, each call asks the agent instead.
     """
+
+    # This class has no locks. A fork can copy one while it is held, and a native one blocks all greenlets under gevent.
 
     def __init__(self, agent: Agent, name: str, tag: str | None, *, start_without_agent: bool = False) -> None:
         """Wait for the first list, and start the thread."""
         self._agent, self._name, self._tag = agent, name, tag
-        self._interrupter = Interrupter()
-        self._index = 0
-        self._instances: list[Instance] | Error
+        self._avoided_until: dict[Address, float] = {}
+        self._is_closed = False
+        self._follower = _Follower(agent, name, tag, [])
         try:
-            self._read()
+            self._follower.read(agent)
         except Error as error:
             if not start_without_agent or isinstance(error, InvalidArgumentError):
                 raise
-            self._instances = error
-        self._avoided_until: dict[Address, float] = {}
-        self._lock = threading.Lock()
-        self._start()
-        _balancers.add(self)
+            self._follower.known = error
+        if suits_threads():
+            self._follower.start()
 
-    def _start(self) -> None:
-        threading.Thread(target=self._follow, name="shoal-follow", daemon=True).start()
-        self._has_lost_thread = False
-
-    def _after_fork(self) -> None:
-        """Replace what the parent's threads may have been using. Most children never need a thread of their own."""
-        if not self._interrupter.interrupted.is_set():
-            self._interrupter, self._has_lost_thread = Interrupter(), True
-        self._lock = threading.Lock()
-
-    def _resume(self) -> None:
-        with self._lock:
-            if self._has_lost_thread:
-                self._index = 0
-                with suppress(Error):  # The thread tries again.
-                    self._read()
-                self._start()
-
-    def _read(self) -> None:
-        """Wait until the list differs from the known one, or for half of the time that the agent may take."""
-        wait = f"&index={self._index}&wait={int(self._agent.timeout * 500) + 1}ms"
-        path = choices_path(self._name, self._tag) + wait
-        with self._agent.open("GET", path, interrupter=self._interrupter) as answer:
-            self._instances = parse_choices(json.load(answer))
-            self._index = int(answer.headers.get("X-Consul-Index", 0))
-
-    def _follow(self) -> None:
-        closed = self._interrupter.interrupted
-        while not closed.wait(_PAUSE if self._index else _RETRY_PAUSE):
+    def _current_follower(self) -> _Follower:
+        """Return a follower whose list is up to date, or that has logged why it is not."""
+        follower = self._follower
+        if follower.is_running or self._is_closed:
+            return follower
+        if not suits_threads():
+            if follower.is_inherited:
+                self._follower = follower = follower.for_this_process()
+            follower.refresh()
+            return follower
+        # Concurrent callers each read a list of their own, so that none waits for another. Only one starts a thread.
+        successor = follower.for_this_process()
+        successor.update(self._agent)
+        if follower.successors.setdefault(os.getpid(), successor) is successor:
             try:
-                self._read()
-            except Error as error:
-                if isinstance(self._instances, Error):
-                    self._instances = error
-                if self._index and not closed.is_set():
-                    _log.warning("cannot watch %s; keeping the last known instances: %s", self._name, error)
-                self._index = 0
+                successor.start()
+            finally:  # If the thread did not start, the next caller tries again.
+                self._follower = successor
+            if self._is_closed:
+                successor.stop()
+        return successor
 
     @property
     def instances(self) -> list[Instance]:
         """All instances, healthy or not."""
-        if self._has_lost_thread:
-            self._resume()
-        known = self._instances
+        known = self._current_follower().known
         if isinstance(known, Error):
             raise type(known)(f"the instances of {self._name!r} are not known yet: {known}")
         return list(known)
@@ -124,13 +186,18 @@ class Balancer:
     def avoid(self, address: Address, duration: float = 10.0) -> None:
         """Leave out an instance for some seconds, because a request to it has failed."""
         now = time.monotonic()
-        with self._lock:
-            current = {known: until for known, until in self._avoided_until.items() if until > now}
-            self._avoided_until = {**current, address: now + seconds("duration", duration, 0)}
+        self._avoided_until[address] = now + seconds("duration", duration, 0)
+        for known, until in self._avoided_until.copy().items():
+            if until <= now:
+                # Another thread may have avoided this address again since the copy.
+                latest = self._avoided_until.pop(known, now)
+                if latest > now:
+                    self._avoided_until.setdefault(known, latest)
 
     def close(self) -> None:
         """Stop following the service."""
-        self._interrupter.interrupt()
+        self._is_closed = True
+        self._follower.stop()
 
     def __enter__(self) -> Balancer:
         """Return this list."""
@@ -139,16 +206,3 @@ class Balancer:
     def __exit__(self, *_: object) -> None:
         """Stop following the service."""
         self.close()
-
-
-_balancers: weakref.WeakSet[Balancer] = weakref.WeakSet()
-
-
-def _after_fork() -> None:
-    for balancer in _balancers:
-        balancer._after_fork()  # noqa: SLF001 - this is the class's own hook
-
-
-# pytest imports this package wherever it is installed, even on Windows.
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork)

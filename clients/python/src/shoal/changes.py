@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from shoal.catalog import Instance, parse_watched
 from shoal.errors import AccessDeniedError, Error, InvalidArgumentError
-from shoal.transport import Agent, Interrupter
+from shoal.transport import Agent, ForkedError, Interrupter
 
 _log = logging.getLogger("shoal")
 
@@ -40,7 +40,7 @@ def follow(agent: Agent, path: str, interrupter: Interrupter) -> Generator[Chang
     known: dict[_Key, Instance] = {}
     last_id = ""
     is_first, is_interrupted = True, False
-    while not interrupter.interrupted.is_set():
+    while not interrupter.is_interrupted:
         try:
             # With the id of the last event, the agent continues after it. If it cannot, it sends a new snapshot.
             headers = {"Last-Event-ID": last_id}
@@ -52,17 +52,17 @@ def follow(agent: Agent, path: str, interrupter: Interrupter) -> Generator[Chang
                     if is_first or change.added or change.changed or change.removed:
                         is_first = False
                         yield change
-        except (AccessDeniedError, InvalidArgumentError):
+        except (AccessDeniedError, ForkedError, InvalidArgumentError):
             raise
         except Error as error:
-            if interrupter.interrupted.is_set():
+            if interrupter.is_interrupted:
                 return
             if is_first:
                 raise
             if not is_interrupted:
                 _log.warning("the stream %s was interrupted: %s", path, error)
             is_interrupted = True
-        interrupter.interrupted.wait(_PAUSE)
+        interrupter.wait(_PAUSE)
 
 
 def _events(stream: Iterable[bytes]) -> Iterator[dict[str, str]]:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import atexit
 import logging
 import os
-import threading
 from collections.abc import Mapping
 from types import TracebackType
 
 from shoal.errors import Error
 from shoal.holding import Claim
+from shoal.process import NativeEvent, is_uwsgi_master, lacks_threads, start_native_thread
 from shoal.transport import Agent, seconds
 
 _log = logging.getLogger("shoal")
@@ -43,26 +43,36 @@ class Registration:
     when that closes or crashes.
     """
 
-    def __init__(self, agent: Agent, definition: Mapping[str, object], ttl: float, *, sets_weight: bool = False) -> None:
+    def __init__(
+        self, agent: Agent, definition: Mapping[str, object], ttl: float, *, sets_weight: bool = False
+    ) -> None:
         """Register the instance, and start to send heartbeats."""
         self.id = str(definition["ID"])
         self._ttl = ttl
         self._claim = Claim(agent, definition, sets_weight=sets_weight)
         self._process = os.getpid()
-        self._is_closing = threading.Event()
-        # This thread makes all further calls, so that no heartbeat can overtake the deregistration.
-        self._thread = threading.Thread(target=self._run, name=f"shoal {self.id}", daemon=True)
+        self._is_closing, self._is_closed = NativeEvent(), NativeEvent()
+        # Without threads, uWSGI's master never releases the GIL. A thread that waits for it makes new workers hang.
+        self._has_thread = not (lacks_threads() and is_uwsgi_master())
         try:
             self._claim.send_heartbeat()
-            self._thread.start()
+            if lacks_threads():
+                _log.warning(
+                    "uWSGI runs no threads while it is idle, so %s will turn critical: pass --enable-threads", self.id
+                )
+            self._start()
             atexit.register(self.close)
         except (KeyboardInterrupt, SystemExit):
             # A signal arrived. The agent may have accepted the claim, and the caller gets nothing to close.
             self._is_closing.set()
-            self._thread = threading.Thread(target=self._run, daemon=True)
-            self._thread.start()
+            self._start()
             self.close()
             raise
+
+    def _start(self) -> None:
+        # This thread makes all further calls, so that no heartbeat can overtake the deregistration.
+        if self._has_thread:
+            start_native_thread(self._run, f"shoal {self.id}")
 
     def close(self) -> None:
         """Deregister the instance. Errors are logged, since the instance becomes critical without heartbeats."""
@@ -70,7 +80,9 @@ class Registration:
             return
         atexit.unregister(self.close)
         self._is_closing.set()
-        self._thread.join(_CLOSE_MAX)
+        if not (self._has_thread or self._is_closed.wait(0)):
+            self._release()
+        self._is_closed.wait(_CLOSE_MAX)
 
     def __enter__(self) -> Registration:
         return self
@@ -84,6 +96,8 @@ class Registration:
         interval = self._ttl / _HEARTBEATS_PER_TTL
         is_failing = False
         while not self._is_closing.wait(min(interval, _RETRY_MAX) if is_failing else interval):
+            if os.getpid() != self._process:  # A green thread, such as eventlet's, continues after a fork.
+                return
             try:
                 self._claim.send_heartbeat()
                 if is_failing:
@@ -93,7 +107,13 @@ class Registration:
                 if not is_failing:
                     _log.warning("heartbeats of %s fail: %s", self.id, error)
                 is_failing = True
+        if os.getpid() == self._process:
+            self._release()
+
+    def _release(self) -> None:
         try:
             self._claim.release()
         except Error as error:
             _log.warning("cannot deregister %s; it will become critical within %g s: %s", self.id, self._ttl, error)
+        finally:
+            self._is_closed.set()

@@ -1,11 +1,13 @@
 """Requests to the agent, and exceptions that say what to do when one fails.
 
-Each request has its own connection. Threads and forked processes therefore share no socket. While the agent
-restarts, a request is repeated if it is a lookup or has not been sent yet.
+Each request has its own connection. Threads therefore share no socket, and a forked process never reads from one that
+it has inherited. While the agent restarts, a request is repeated if it is a lookup or has not been sent yet.
 """
 
 from __future__ import annotations
 
+import copy
+import io
 import json
 import os
 import socket
@@ -39,6 +41,10 @@ class ConflictError(Error):
     """The request does not fit the other holders of an instance."""
 
 
+class ForkedError(Error):
+    """The process forked during a request, whose response belongs to the parent."""
+
+
 _REFUSALS = {400: InvalidArgumentError, 403: AccessDeniedError, 404: UnknownServiceError, 409: ConflictError}
 
 
@@ -65,27 +71,71 @@ def as_json(body: Mapping[str, object]) -> str:
 
 
 class Interrupter:
-    """Ends the requests of a thread from another one."""
+    """Ends the requests and pauses of a thread from another one."""
 
     def __init__(self) -> None:
         """Begin without a request."""
-        self.interrupted = threading.Event()
-        self._socket: socket.socket | None = None
-        self._process = 0
+        self.is_interrupted = False
+        # The process that waits, and how to wake it.
+        self._waiter: tuple[int, Callable[[], None]] | None = None
 
     def attach(self, connected: socket.socket) -> None:
         """Name the connection of the current request."""
-        self._socket, self._process = connected, os.getpid()
-        if self.interrupted.is_set():
+        self._wake_with(lambda: connected.shutdown(socket.SHUT_RDWR))
+
+    def wait(self, duration: float) -> bool:
+        """Pause for some seconds, and return whether the thread is interrupted."""
+        # A fork could copy a long-lived event while its lock is held.
+        woken = threading.Event()
+        self._wake_with(woken.set)
+        woken.wait(duration)
+        return self.is_interrupted
+
+    def _wake_with(self, wake: Callable[[], None]) -> None:
+        self._waiter = (os.getpid(), wake)
+        if self.is_interrupted:
             self.interrupt()
 
     def interrupt(self) -> None:
-        """End the current request and all later ones."""
-        self.interrupted.set()
-        # A forked process shares the connection, and must not end it for its parent.
-        if self._socket and self._process == os.getpid():
-            with suppress(OSError):  # The request has ended already.
-                self._socket.shutdown(socket.SHUT_RDWR)
+        """End the current request or pause, and all later ones."""
+        self.is_interrupted = True
+        if self._waiter:
+            process, wake = self._waiter
+            # A forked process shares the connection, and must not end it for its parent.
+            if process == os.getpid():
+                with suppress(OSError):  # The request has ended already.
+                    wake()
+
+
+class _OwnBytes(io.RawIOBase):
+    """Reads a connection only in the process that opened it. A greenlet that waits here also wakes in each child."""
+
+    def __init__(self, connected: socket.socket) -> None:
+        self._socket, self._process = connected, os.getpid()
+        # This keeps the socket open if `HTTPConnection` closes it before the body is read.
+        self._file = connected.makefile("rb", buffering=0)
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int | None:
+        try:
+            self._socket.recv(1, socket.MSG_PEEK)  # Waits without consuming anything.
+        finally:
+            if self._process != os.getpid():
+                raise ForkedError("this request began before the process forked")
+        return self._file.readinto(buffer)
+
+    def close(self) -> None:
+        self._file.close()
+        super().close()
+
+
+class _OwnResponse(HTTPResponse):
+    def __init__(self, sock: socket.socket, *arguments: Any, **keywords: Any) -> None:
+        super().__init__(sock, *arguments, **keywords)
+        self.fp.close()
+        self.fp = io.BufferedReader(_OwnBytes(sock))
 
 
 class Agent:
@@ -98,6 +148,12 @@ class Agent:
         self._route = route
         self._headers = {"Authorization": f"Bearer {token}"} if token else {}
         self.timeout = timeout
+
+    def within(self, timeout: float) -> Agent:
+        """Return the same agent with a timeout of at most this many seconds."""
+        hurried = copy.copy(self)
+        hurried.timeout = min(self.timeout, timeout)
+        return hurried
 
     def get(self, path: str, parse: Callable[[Any], T]) -> T:
         """Read something, and return what `parse` makes of the answer."""
@@ -129,6 +185,7 @@ class Agent:
         """
         target = self._route.address(is_lookup=path.startswith(("/v1/health/", "/v1/shoal/watch")))
         address, connection = target.text, target.connection(self.timeout)
+        connection.response_class = _OwnResponse
 
         def send() -> HTTPResponse:
             with suppress(BrokenPipeError):  # An agent can refuse a request and close before the body is sent.
@@ -138,7 +195,7 @@ class Agent:
             return connection.getresponse()
 
         def is_repeatable() -> bool:
-            return method == "GET" and not (interrupter and interrupter.interrupted.is_set())
+            return method == "GET" and not (interrupter and interrupter.is_interrupted)
 
         try:
             response = self._ride_out_restart(target, connection, send, is_repeatable)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import threading
 import weakref
@@ -11,7 +12,12 @@ from contextlib import suppress
 
 from shoal.changes import Change, follow
 from shoal.errors import Error
-from shoal.transport import Agent, Interrupter
+from shoal.process import suits_threads
+from shoal.transport import Agent, ForkedError, Interrupter
+
+_log = logging.getLogger("shoal")
+
+_FORKED = "this watch began before the process forked: call watch() again in this process"
 
 
 class Watch:
@@ -30,9 +36,15 @@ class Watch:
 
     def _require_own_process(self) -> None:
         """Refuse to read a connection that the parent reads too, since each would get half of the changes."""
-        self._process = self._process or os.getpid()
+        if not self._process:
+            self._process = os.getpid()
+            if not suits_threads() and threading.current_thread() is not threading.main_thread():
+                _log.warning(
+                    "a watch in this thread will not keep uWSGI's workers current:"
+                    " pass --enable-threads, and start the thread in each worker"
+                )
         if self._process != os.getpid():
-            raise Error("this watch began before the process forked: call watch() again in this process")
+            raise Error(_FORKED)
 
     def end_with_task(self) -> Watch:
         """Close this watch if the current asyncio task is cancelled: `asyncio.run` waits for threads in `next`."""
@@ -69,7 +81,10 @@ class Watch:
     def __next__(self) -> Change:
         """Wait for the next change."""
         self._require_own_process()
-        return next(self._changes)
+        try:
+            return next(self._changes)
+        except ForkedError:
+            raise Error(_FORKED) from None
 
     def __aiter__(self) -> Watch:
         """Return this watch."""
