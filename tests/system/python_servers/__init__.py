@@ -1,0 +1,1 @@
+"""The Python client in real application servers, which fork, patch or starve its threads."""
