@@ -120,7 +120,8 @@ def test_list_in_a_forked_process_warns_of_an_outage_and_recovers(
 
 @pytest.mark.parametrize("seed", range(4))
 def test_every_process_is_current_after_random_forks_and_threads(seed: int) -> None:
-    command = [sys.executable, str(Path(__file__).with_name("random_forks.py")), str(seed)]
+    # Python 3.12 and later warn about every fork of a process with threads.
+    command = [sys.executable, "-Wignore:This process", str(Path(__file__).with_name("random_forks.py")), str(seed)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=4 * PATIENCE, check=False)
     assert (done.returncode, done.stderr) == (0, "")
 
