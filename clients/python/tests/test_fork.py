@@ -189,3 +189,23 @@ def test_gunicorn_recipes(
         finally:
             server.terminate()
     assert shoal.instances("web") == []
+
+
+@pytest.mark.parametrize(("is_gunicorn", "is_closed"), [(True, False), (True, True), (False, False)])
+def test_worker_warns_that_its_masters_watch_thread_is_gone(*, is_gunicorn: bool, is_closed: bool) -> None:
+    forks = program(f"""if True:
+        import os, shoal, sys, threading
+        if {is_gunicorn}:
+            sys.modules["gunicorn"] = sys
+        watch = shoal.watch("stock")
+        reader = threading.Thread(target=next, args=[watch])
+        reader.start()
+        reader.join()
+        if {is_closed}:
+            watch.close()
+        if os.fork() == 0:
+            os._exit(0)
+        os.wait()
+    """)
+    code, _, errors = result(forks)
+    assert (code, errors.count("will not keep this worker current")) == (0, is_gunicorn and not is_closed)

@@ -68,6 +68,9 @@ class Claim:
             claim["SetsWeight"] = True
         with self._agent.open("PUT", self._path, as_json(claim)) as response:
             standing = json.load(response)
+            # Only the first answer has advice. Later warnings, such as that of a full disk, would repeat.
+            if self._receipt is None and (warning := response.getheader("X-Shoal-Warning")):
+                _log.warning("%s: %s", self._id, warning)
             self._receipt = standing["Receipt"]
             dismissed, maintenance = standing["Receipt"]["Dismissed"], standing["Maintenance"]
         if dismissed == "critical-too-long" and not self._dismissed:

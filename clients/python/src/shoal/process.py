@@ -22,6 +22,11 @@ def _unpatched(name: str) -> Any:
     return None
 
 
+def has_green_threads() -> bool:
+    """Return whether new threads are gevent's greenlets."""
+    return _unpatched("start_new_thread") is not None
+
+
 def start_native_thread(run: Callable[[], None], name: str) -> None:
     """Start a daemon thread of the operating system, even under gevent.
 

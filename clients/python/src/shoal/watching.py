@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import sys
 import threading
 import weakref
 from concurrent.futures import Future
@@ -12,12 +13,29 @@ from contextlib import suppress
 
 from shoal.changes import Change, follow
 from shoal.errors import Error
-from shoal.process import suits_threads
+from shoal.process import has_green_threads, suits_threads
 from shoal.transport import Agent, ForkedError, Interrupter
 
 _log = logging.getLogger("shoal")
 
 _FORKED = "this watch began before the process forked: call watch() again in this process"
+
+# One for each watch that a background thread of this process reads.
+_in_background: weakref.WeakSet[Interrupter] = weakref.WeakSet()
+
+
+def _warn_of_lost_threads() -> None:
+    """Tell a new gunicorn worker that its master's watches are gone. Other children rarely need them."""
+    if "gunicorn" in sys.modules and not all(interrupter.is_interrupted for interrupter in _in_background):
+        _log.warning(
+            "a watch in a thread of the parent process will not keep this worker current:"
+            " use follow(), or start the thread in each worker"
+        )
+    _in_background.clear()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_warn_of_lost_threads)
 
 
 class Watch:
@@ -38,7 +56,10 @@ class Watch:
         """Refuse to read a connection that the parent reads too, since each would get half of the changes."""
         if not self._process:
             self._process = os.getpid()
-            if not suits_threads() and threading.current_thread() is not threading.main_thread():
+            is_background = threading.current_thread() is not threading.main_thread()
+            if is_background and not has_green_threads():
+                _in_background.add(self._interrupter)
+            if is_background and not suits_threads():
                 _log.warning(
                     "a watch in this thread will not keep uWSGI's workers current:"
                     " pass --enable-threads, and start the thread in each worker"
