@@ -29,8 +29,8 @@ pub(super) const RUN_HELP: &str = "Runs CMD, and keeps an instance alive with he
     The first SIGINT or SIGTERM drains the instance, so that lookups stop returning it. After the --drain\n\
     delay, CMD gets that signal or the --stop-signal. A second one is forwarded immediately, as are HUP,\n\
     QUIT, USR1, USR2, WINCH, ALRM and real-time signals. CMD runs in its own process group, so Ctrl-C does\n\
-    not reach it early. Under systemd, set KillMode=mixed. A supervisor's stop timeout must cover the\n\
-    drain and CMD's own shutdown.\n\n\
+    not reach it early, unless it reads from the terminal. Under systemd, set KillMode=mixed. A\n\
+    supervisor's stop timeout must cover the drain and CMD's own shutdown.\n\n\
     If several commands share an instance, lookups return the port of the newest command that is ready\n\
     and not draining. Maintenance mode survives restarts of this command. `shoal deregister` permanently\n\
     detaches the running commands from the instance, but does not stop them. A new command can register\n\

@@ -21,10 +21,12 @@ fn heartbeat(agent: &Agent, flags: &[&str], script: &str) -> Command {
     command
 }
 
-/// The same command as the leader of a session that has the terminal, as a shell would be.
+/// The same command as the leader of a session that has the terminal, as a shell would be. Like a login, it ignores
+/// no signal, even if the tests run as a script's background job.
 fn in_session(command: &Command) -> Command {
-    let mut session = Command::new("setsid");
-    session.args(["--ctty", "--wait"]).arg(command.get_program()).args(command.get_args());
+    let mut session = Command::new("env");
+    session.args(["--default-signal", "setsid", "--ctty", "--wait"]);
+    session.arg(command.get_program()).args(command.get_args());
     for (name, value) in command.get_envs() {
         match value {
             Some(value) => session.env(name, value),
