@@ -202,7 +202,7 @@ def test_containers_resolve_names_and_use_the_socket(first):
 
 
 def test_everything_recovers_within_seconds_from_an_outage_of_minutes(hosts, first):
-    install_files(DEPLOYING, first)
+    install_files(DEPLOYING.section("systemd", level=3), first)
     concurrently([partial(host.output, "shoal stop") for host in hosts])
     stops = [request_until_stopped(host, "getent hosts web.service.consul") for host in hosts]
     kept = {proxy: request_until_stopped(first, proxy) for proxy in (RENDERED_HAPROXY, DNS_HAPROXY, RENDERED_NGINX)}
