@@ -25,7 +25,7 @@ const DIFFERENCES: [&str; 8] = [
     "If the command ignores that signal because it inherited that, as a script's background job ignores SIGINT, it gets SIGTERM instead.",
     "If a signal kills the command, `shoal run` exits with status 128 plus the signal's number.",
     "If `shoal run` is killed, the command gets SIGTERM, or SIGKILL if it started with SIGTERM ignored. A command that has changed its user gets neither.",
-    "If `shoal run` is killed during or after the drain, the command gets SIGTERM whatever its user, and SIGKILL 2 s later.",
+    "If `shoal run` is killed during or after the drain, the command gets SIGTERM whatever its user. If it still runs 2 s later, its whole process group gets SIGKILL.",
     "The command has its own process ID and process group, so a signal to the supervisor's group reaches only `shoal run`. SIGSTOP stops only `shoal run`.",
     "SIGPIPE has its default action when the command starts, even if it was ignored.",
     "Signals that arrive within a moment of each other can merge or change their order, and a real-time signal loses its value.",
@@ -277,11 +277,14 @@ fn background_job_that_ignores_sigint_stops_after_its_drain() {
 #[test]
 #[ignore = "needs python3; the step run-signals of .ci/run runs it"]
 fn server_that_ignores_sigterm_dies_with_its_killed_wrapper() {
-    let place = Place::new();
-    let agent = place.start("one", &[]);
     let deaf = format!("import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN)\n{SERVER}");
-    for (script, ignored, is_asked_first) in [(deaf.as_str(), "", true), (SERVER, "TERM", false)] {
-        let service = start_wrapped(&agent, &[], script, &[("IGNORED", ignored.to_owned())]);
+    for (script, ignored, is_asked_first, child_detaches) in
+        [(deaf.as_str(), "", true, true), (&deaf, "", true, false), (SERVER, "TERM", false, false)]
+    {
+        let place = Place::new();
+        let agent = place.start("one", &[]);
+        let variables = [("IGNORED", ignored.to_owned()), ("DETACHES", child_detaches.to_string())];
+        let service = start_wrapped(&agent, &[], script, &variables);
         let pids = service.pids();
         if is_asked_first {
             service.send("TERM");
@@ -291,7 +294,11 @@ fn server_that_ignores_sigterm_dies_with_its_killed_wrapper() {
         service.send("KILL");
 
         await_exit(pids[0]);
-        assert!(is_running(pids[1]));
+        if is_asked_first && !child_detaches {
+            await_exit(pids[1]);
+        } else {
+            assert!(is_running(pids[1]));
+        }
     }
 }
 

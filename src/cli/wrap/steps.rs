@@ -6,11 +6,12 @@
 //! A supervisor kills the wrapper because the command has not stopped in time, so SIGTERM may not be enough. The *reaper*
 //! therefore runs while the command is being stopped. If the wrapper dies then, the reaper kills the command a moment later.
 //!
-//! Both reach only the command itself. A daemon that it has forked, or gunicorn's successor, is meant to outlive it.
+//! SIGTERM reaches only the command itself, because a daemon that it has forked, or gunicorn's successor, is meant to outlive it.
+//! The reaper's SIGKILL reaches its process group too, because a killed command cannot end its hung workers.
 
 use crate::console::output::Output;
 use crate::os;
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getppid};
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Read as _};
@@ -124,6 +125,8 @@ fn reap(command: Pid) -> ExitCode {
         #[expect(clippy::disallowed_methods, reason = "this process has nothing else to do")]
         std::thread::sleep(LOOK_EVERY);
     }
+    // The command may have left its group.
+    killpg(command, Signal::SIGKILL).ok();
     kill(command, Signal::SIGKILL).ok();
     ExitCode::SUCCESS
 }
