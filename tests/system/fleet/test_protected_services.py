@@ -32,11 +32,15 @@ def create(network):
     programs.debian("dig:bind9-dnsutils", "nft:nftables")
     network.sandbox.overlay("/etc")
     network.sandbox.tmpfs("/etc/shoal")
+    network.sandbox.overlay("/var/lib")
+    network.sandbox.tmpfs("/var/lib/shoal")
 
     def create_agent(name, number, settings=""):
         host = network.host(name, number)
-        host.make_private("/etc/shoal")
+        host.make_private("/etc/shoal", "/var/lib/shoal")
         agent = Agent(host, "--config-dir=/etc/shoal")
+        agent.data = host.file("/var/lib/shoal")
+        agent.data.chmod(0o700)
         write(agent, "site.toml", f'bind = "eth0"\nallow_plaintext = true\ndns = "127.0.0.1:8600"\n{settings}')
         return agent
 
@@ -96,7 +100,8 @@ def next_event(stream):
 
 
 @contextmanager
-def losing_no_lookup(*agents):
+def losing_no_lookup(*agents, also=()):
+    """Looks up postgres continuously. Each function in `also` is a further lookup that must return `GENUINE`."""
     stop = Event()
 
     def repeat(lookup):
@@ -108,7 +113,8 @@ def losing_no_lookup(*agents):
         return rounds
 
     with ThreadPoolExecutor() as pool:
-        loads = [pool.submit(repeat, lookup) for lookup in (over_srv, lambda agent: agent.instances("postgres"))]
+        lookups = (over_srv, lambda agent: agent.instances("postgres"), *also)
+        loads = [pool.submit(repeat, lookup) for lookup in lookups]
         try:
             yield
         finally:
@@ -127,49 +133,165 @@ def cluster(create):
     return db, caller, web
 
 
+def files(agent):
+    return {path.name: path.read_text() for path in file(agent, "").iterdir()}
+
+
+def enforced(agent):
+    return sorted(agent.get("/v1/shoal/protect")["enforced"])
+
+
+class Operator:
+    """Follows the guide for one service. Runs each step twice, and checks that the second run changes no file."""
+
+    def __init__(self, service, provider, caller):
+        self.service, self.provider, self.caller = service, provider, caller
+        self.hosts = (caller, provider)
+        self.rule, self.key = f"protect-{service}.toml", f"protect-{service}.key"
+
+    def run(self, step, *agents, variables=""):
+        for agent in agents:
+            before = self.other_files(agent)
+            script = f"SERVICE={self.service} {variables}\n{step}"
+            agent.machine.shell(script)
+            after = files(agent)
+            agent.machine.shell(script)
+            assert files(agent) == after, step
+            assert self.other_files(agent) == before, step
+
+    def other_files(self, agent):
+        return {name: text for name, text in files(agent).items() if f"-{self.service}." not in name}
+
+    def wait_for_gossip(self):
+        """An operator takes longer between two steps than a record takes to spread."""
+
+        def digests():
+            infos = [json.loads(agent.cli("info", "--format=json")) for agent in self.hosts]
+            return {info["convergence"]["root_digest"] for info in infos}
+
+        poll("the catalogs agree", lambda: len(digests()) == 1)
+
+    def switch_on(self):
+        generate, sign, review, enforce = GUIDE.section("Switch protection on").blocks("sh")
+        self.run(generate, self.provider)
+        shutil.copy(file(self.provider, self.rule), file(self.caller, self.rule))
+        self.run(sign, self.provider)
+        self.wait_for_gossip()
+        self.run(review, *self.hosts)
+        self.run(enforce, *self.hosts)
+
+    def replace_key(self, *, go_back=False):
+        generate, list_both, switch, remove_old = GUIDE.section("Replace a key").blocks("sh")
+
+        def switch_to(key):
+            self.run(switch, self.provider)
+            poll("the status shows the key", lambda: key[:20] in self.caller.cli("protect", "status"))
+
+        self.run(generate, self.provider)
+        old, new = public_key(self.provider, self.key), public_key(self.provider, f"{self.key}.new")
+        self.run(list_both, *self.hosts, variables=f"OLD={old} NEW={new}")
+        switch_to(new)
+        if go_back:
+            file(self.provider, f"{self.key}.old").rename(file(self.provider, f"{self.key}.new"))
+            old, new = new, old
+            switch_to(new)
+        self.run(remove_old, *self.hosts, variables=f"OLD={old} NEW={new}")
+        assert public_key(self.provider, self.key) == new
+        for agent in self.hosts:
+            assert f'keys = ["{new}"]' in file(agent, self.rule).read_text()
+            assert old not in str(files(agent))
+
+    def switch_off(self):
+        stop_enforcing, remove = GUIDE.section("Switch protection off").blocks("sh")
+        self.run(stop_enforcing, *self.hosts)
+        assert not any(self.service in enforced(agent) for agent in self.hosts)
+        self.run(remove, *self.hosts)
+        self.wait_for_gossip()
+
+
 def test_guide_loses_no_lookup_while_an_old_agent_relays(create):
     relay = create("relay", 3).start(programs.release(VERSION_0_4_0))
     db, caller = (create(name, number, 'join = ["10.0.0.3"]').start() for name, number in [("db", 1), ("caller", 2)])
     db.put(REGISTER, POSTGRES)
     poll_equal("instances", lambda: [agent.instances("postgres") for agent in (caller, relay)], [GENUINE] * 2)
-
-    def everywhere(script):
-        for agent in (caller, db):
-            agent.machine.shell(script)
-
-    def wait_for_gossip():
-        """An operator takes longer between two steps than a record takes to spread."""
-
-        def digests():
-            infos = [json.loads(agent.cli("info", "--format=json")) for agent in (db, caller)]
-            return {info["convergence"]["root_digest"] for info in infos}
-
-        poll("the catalogs agree", lambda: len(digests()) == 1)
+    postgres = Operator("postgres", db, caller)
 
     with faults.partition([db.machine], [caller.machine]), losing_no_lookup(db, caller, relay):
-        generate, sign, review, enforce = GUIDE.section("Switch protection on").blocks("sh")
-        db.machine.shell(generate)
-        shutil.copy(file(db, "protect.toml"), file(caller, "protect.toml"))
-        db.machine.shell(sign)
-        wait_for_gossip()
-        everywhere(review)
-        everywhere(enforce)
-        assert caller.get("/v1/shoal/protect")["enforced"] == ["postgres"]
+        postgres.switch_on()
+        assert enforced(caller) == ["postgres"]
         assert ".addr." in dig(caller, "postgres.service.consul", "SRV")[0]
 
-        generate, list_both, switch, remove_old = GUIDE.section("Replace a key").blocks("sh")
-        db.machine.shell(generate)
-        old, new = public_key(db), public_key(db, "db-2.key")
-        everywhere(f"OLD={old} NEW={new}\n{list_both}")
-        db.machine.shell(switch)
-        poll("the status shows the new key", lambda: new[:20] in caller.cli("protect", "status"))
-        everywhere(f"OLD={old}\n{remove_old}")
-        assert old not in file(caller, "protect.toml").read_text()
+        postgres.replace_key()
 
-        for step in GUIDE.section("Switch protection off").blocks("sh"):
-            everywhere(step)
-        wait_for_gossip()
+        postgres.switch_off()
         assert rows(db) == rows(caller) == []
+
+
+@pytest.fixture
+def two_services(create):
+    """A host that provides postgres and redis, and a caller. Neither service is protected yet."""
+    db, caller = create("db", 1).start(), create("caller", 2, 'join = ["10.0.0.1"]').start()
+    db.put(REGISTER, POSTGRES)
+    db.put(REGISTER, POSTGRES | {"Name": "redis"})
+    poll_equal("instances", lambda: [caller.instances("postgres"), caller.instances("redis")], [GENUINE] * 2)
+    return db, caller
+
+
+def test_guide_can_be_repeated_and_undone_for_one_of_two_services(two_services):
+    db, caller = two_services
+    postgres, redis = Operator("postgres", db, caller), Operator("redis", db, caller)
+    original = [files(db), files(caller)]
+
+    with losing_no_lookup(db, caller, also=[lambda agent: agent.instances("redis")]):
+        postgres.switch_on()
+        for go_back in (True, False):
+            redis.switch_on()
+            assert enforced(db) == enforced(caller) == ["postgres", "redis"]
+            redis.replace_key(go_back=go_back)
+            postgres.replace_key()
+            postgres.switch_on()
+            redis.switch_off()
+            assert enforced(db) == enforced(caller) == ["postgres"]
+        postgres.switch_off()
+
+    assert [files(db), files(caller)] == original
+
+
+def test_guide_applies_alongside_shared_files_and_after_moving_out_of_them(two_services):
+    db, caller = two_services
+    rule = give_key(db)
+    load(rule, db)
+    postgres, redis = Operator("postgres", db, caller), Operator("redis", db, caller)
+    postgres.wait_for_gossip()
+    load(rule, caller)
+
+    with losing_no_lookup(db, caller, also=[lambda agent: agent.instances("redis")]):
+        redis.switch_on()
+        assert enforced(caller) == ["postgres", "redis"]
+
+        file(db, "db.key").rename(file(db, postgres.key))
+        file(db, "service-keys.toml").unlink()
+        write(db, "sign-postgres.toml", f'service_key_files = ["/etc/shoal/{postgres.key}"]\n')
+        for agent in (db, caller):
+            file(agent, "protect.toml").rename(file(agent, postgres.rule))
+            agent.cli("reload")
+        postgres.replace_key()
+        postgres.switch_off()
+
+    assert enforced(db) == enforced(caller) == ["redis"]
+
+
+def test_guide_does_not_reload_a_provider_whose_rule_lacks_the_new_key(two_services):
+    db, caller = two_services
+    postgres = Operator("postgres", db, caller)
+    postgres.switch_on()
+    generate, _, switch, _ = GUIDE.section("Replace a key").blocks("sh")
+    postgres.run(generate, db)
+
+    with pytest.raises(AssertionError, match="cannot sign"):
+        postgres.run(switch, db)
+
+    assert db.instances("postgres") == caller.instances("postgres") == GENUINE
 
 
 def test_unsigned_instance_is_absent_from_lookups_and_is_reported(cluster):
