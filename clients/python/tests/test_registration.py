@@ -69,6 +69,18 @@ def test_warns_if_the_definition_checks_another_port(caplog: pytest.LogCaptureFi
         assert caplog.text.count("does not cover port 2") == 1
 
 
+def test_successor_is_not_ready_because_of_the_old_server() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port = server.getsockname()[1]
+        definition = {"Name": "web", "Port": port, "Check": {"TCP": f"127.0.0.1:{port}", "Interval": "1h"}}
+        shoal.Client()._agent.put("/v1/agent/service/register", definition)  # noqa: SLF001 - as above
+        until(lambda: statuses() == ["passing"])
+        with shoal.register("web", id="web", port=port):
+            assert statuses() == ["passing"]
+    with shoal.register("web", id="web", port=port):
+        assert statuses() == ["critical"]
+
+
 def test_agent_runs_further_checks() -> None:
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))

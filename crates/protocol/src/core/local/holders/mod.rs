@@ -161,8 +161,7 @@ fn dismissal_of(state: &LocalState, claim: &HolderClaim) -> Option<DismissalCaus
 }
 
 fn take_claim(state: &mut LocalState, claim: &HolderClaim, now: Instant) -> Result<(), HolderError> {
-    let becomes_ready = claim.phase == HolderPhase::Ready
-        && find(state, claim.number).is_some_and(|(.., holder)| holder.phase == HolderPhase::Starting);
+    let earlier_phase = find(state, claim.number).map(|(.., holder)| holder.phase);
     let (id, mut facts) = match find(state, claim.number) {
         Some((id, facts, _)) => (id.clone(), facts.clone()),
         None if dismissal_of(state, claim).is_some() => return Ok(()),
@@ -171,8 +170,12 @@ fn take_claim(state: &mut LocalState, claim: &HolderClaim, now: Instant) -> Resu
         }
         None => admit(state, claim, now)?,
     };
-    // While another holder serves, the results are in use. Otherwise nobody gets the instance, so waiting for new ones is free.
-    if becomes_ready && !facts.holders.iter().any(|it| it.is_live() && it.phase == HolderPhase::Ready) {
+    let becomes_ready = claim.phase == HolderPhase::Ready
+        && earlier_phase.map_or(claim.receipt.is_none(), |phase| phase == HolderPhase::Starting);
+    // The results are in use while another holder serves, and before the first holder. Otherwise nobody gets the instance, so
+    // waiting for new ones is free.
+    let serves = |it: &Holder| it.number != claim.number && it.is_live() && it.phase == HolderPhase::Ready;
+    if becomes_ready && !facts.derived.is_empty() && !facts.holders.iter().any(serves) {
         derive::forget_defined_results(state, &id, &facts);
     }
     // An attached holder takes over what another one has described. After a loss of state that one may come later.
