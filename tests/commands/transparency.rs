@@ -363,3 +363,15 @@ fn command_that_cannot_start_has_the_status_of_a_shell_and_leaves_no_instance() 
         assert_eq!(agent.get("/v1/agent/services").body, "{}");
     }
 }
+
+#[test]
+#[ignore = "slow; the step run-signals of .ci/run runs it"]
+fn quick_command_keeps_its_exit_status_if_sigchld_is_ignored() {
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    for _ in 0..200 {
+        let mut command = Command::new("env");
+        command.args(["--ignore-signal=CHLD", SHOAL, "run", "web", "--socket"]).arg(agent.socket());
+        assert_eq!(command.args(["--", "true"]).status().unwrap().code(), Some(0));
+    }
+}

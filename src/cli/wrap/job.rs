@@ -37,7 +37,8 @@ pub(super) struct ChildJob {
 
 impl ChildJob {
     pub(super) fn start(words: &[OsString]) -> io::Result<Self> {
-        // The handler must not miss an early stop, but it would keep the command from inheriting "ignore".
+        // The handler must not miss an early stop, but it would keep the command from inheriting "ignore". In that case the
+        // launcher waits for the handler.
         let is_ignored = os::ignored_signals(Pid::this()).contains(&(Signal::SIGCHLD as i32));
         let early = if is_ignored { None } else { Some(signal(SignalKind::child())?) };
         let child = steps::spawn_command(words)?;

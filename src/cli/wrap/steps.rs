@@ -76,6 +76,11 @@ pub(super) fn spawn_command(words: &[OsString]) -> io::Result<Child> {
 fn launch(wrapper: Pid, program: &OsStr, arguments: &[OsString]) -> ExitCode {
     let ignores_term = os::ignored_signals(Pid::this()).contains(&(Signal::SIGTERM as i32));
     os::signal_when_parent_dies(if ignores_term { Signal::SIGKILL } else { Signal::SIGTERM });
+    // While the wrapper ignores SIGCHLD, the kernel would discard the command's exit status.
+    while os::ignored_signals(wrapper).contains(&(Signal::SIGCHLD as i32)) && getppid() == wrapper {
+        #[expect(clippy::disallowed_methods, reason = "this process has nothing else to do")]
+        std::thread::sleep(Duration::from_millis(1));
+    }
     if getppid() != wrapper {
         return ExitCode::FAILURE;
     }
