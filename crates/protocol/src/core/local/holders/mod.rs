@@ -23,9 +23,9 @@ pub(super) use operator::{after_result, apply_to_held, dismiss};
 
 use super::{checks_of, files, may_have, ttl_of};
 use crate::model::{
-    CheckDefinition, ClaimResponse, DismissalCause, FactTable, Holder, HolderClaim, HolderCommand,
-    HolderError, HolderPhase, HolderReceipt, HolderRole, HolderTraits, InstanceFacts, InstanceId, Instant,
-    LocalState, ServiceDefinition, truncate_output,
+    CheckDefinition, CheckStatus, ClaimResponse, DismissalCause, FactTable, Holder, HolderClaim,
+    HolderCommand, HolderError, HolderPhase, HolderReceipt, HolderRole, HolderTraits, InstanceFacts,
+    InstanceId, Instant, LocalState, ServiceDefinition, truncate_output,
 };
 use derive::rebuild;
 use std::sync::Arc;
@@ -170,12 +170,16 @@ fn take_claim(state: &mut LocalState, claim: &HolderClaim, now: Instant) -> Resu
         }
         None => admit(state, claim, now)?,
     };
+    let is_excluded = || state.checks.of(Some(&id)).any(|check| check.status == CheckStatus::Critical);
     let becomes_ready = claim.phase == HolderPhase::Ready
-        && earlier_phase.map_or(claim.receipt.is_none(), |phase| phase == HolderPhase::Starting);
-    // The results are in use while another holder serves, and before the first holder. Otherwise nobody gets the instance, so
-    // waiting for new ones is free.
+        && match earlier_phase {
+            Some(phase) => phase == HolderPhase::Starting,
+            // A definition can be in service without any holder.
+            None => claim.receipt.is_none() && is_excluded(),
+        };
+    // While another holder serves, the results are in use. Otherwise nobody gets the instance, so waiting for new ones is free.
     let serves = |it: &Holder| it.number != claim.number && it.is_live() && it.phase == HolderPhase::Ready;
-    if becomes_ready && !facts.derived.is_empty() && !facts.holders.iter().any(serves) {
+    if becomes_ready && !facts.holders.iter().any(serves) {
         derive::forget_defined_results(state, &id, &facts);
     }
     // An attached holder takes over what another one has described. After a loss of state that one may come later.
