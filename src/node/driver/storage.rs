@@ -211,6 +211,13 @@ impl StateKeeper {
                 Some(DrainState::Ended(end)) => {
                     tracing::info!(node, service, by = end.by, "a remote drain has ended")
                 }
+                None if before.is_brought(id) => {
+                    tracing::info!(
+                        node,
+                        service,
+                        "a remote drain from before the change of keys no longer applies"
+                    )
+                }
                 None => {
                     tracing::warn!(node, service, "there are too many remote drains; this one is dropped")
                 }

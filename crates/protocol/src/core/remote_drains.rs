@@ -6,9 +6,14 @@
 //! The two lowest keys publish at once, and the others wait a second longer for each doubling of their rank. Random delays would
 //! pick arbitrary carriers, and many more of them in a large cluster. Ranks still make progress if the first members are frozen,
 //! or too old to take part.
+//!
+//! After a switch of keys, a host cannot tell whether it has returned to its cluster or moved to another of the same name. So it
+//! *brings* only the drains of itself, and publishes none of them. It obeys them until it has its new peers' catalog, which has them
+//! too if they still apply.
 
 use super::context::Cx;
 use super::deadline::AgentTimer;
+use super::event::Event;
 use super::registry::LocalRegistry;
 use super::replica::OwnTable;
 use super::replica::catalog::Catalog;
@@ -38,6 +43,8 @@ pub(crate) struct DrainCarrier {
     is_alone: bool,
     /// What this agent has issued, and no other member has republished yet.
     unshared: BTreeSet<DrainId>,
+    /// The drains that this host has brought, and that no peer has shown since.
+    brought: BTreeSet<DrainId>,
 }
 
 impl DrainCarrier {
@@ -52,6 +59,7 @@ impl DrainCarrier {
     /// Adds what an earlier run knew. The saved catalog has more than the ledger if that run was of an older version.
     pub(crate) fn restore(&mut self, saved: &DrainLedger, catalog: &Catalog, cx: &Cx) {
         saved.states().for_each(|(id, state)| self.merge(id, state));
+        self.brought.extend(saved.active().map(|(id, _)| id).filter(|id| saved.is_brought(*id)));
         for (owner, table) in catalog.owners() {
             let entries = table.entries().filter(|entry| entry.kind() == REMOTE_DRAIN_KIND);
             for id in entries.filter_map(|entry| remote_drain::id_of(&entry.key())) {
@@ -59,6 +67,16 @@ impl DrainCarrier {
             }
         }
         self.lacking.extend(self.changed.iter().map(|id| (*id, cx.now + START_DELAY)));
+    }
+
+    /// Call this once the agent has its peers' whole catalog.
+    pub(crate) fn forget_brought(&mut self, cx: &mut Cx) {
+        for id in std::mem::take(&mut self.brought) {
+            self.ledger.forget(id);
+            self.changed.insert(id);
+            // Readers follow the ledger when such an entry changes.
+            cx.out.emit(Event::EntryChanged(cx.own.key(), remote_drain::key(id)));
+        }
     }
 
     /// Begins or ends a drain for this host's operator.
@@ -82,6 +100,9 @@ impl DrainCarrier {
 
     fn merge(&mut self, id: DrainId, state: DrainState) {
         self.changed.insert(id);
+        if self.brought.remove(&id) {
+            self.ledger.forget(id);
+        }
         if let Some(dropped) = self.ledger.merge(id, state) {
             self.changed.insert(dropped);
             self.unshared.remove(&dropped);
@@ -133,6 +154,7 @@ impl DrainCarrier {
         self.review_at = None;
         self.lacking.retain(|id, since| match self.ledger.get(*id) {
             None => false,
+            Some(_) if self.brought.contains(id) => false,
             // Otherwise every host would publish all ends while it waits for a cold start.
             Some(DrainState::Ended(_)) if is_alone => true,
             Some(_) if *since + delay > cx.now => {

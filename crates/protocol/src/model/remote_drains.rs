@@ -28,6 +28,9 @@ pub const CHECK_NAME: &str = "Remote drain";
 /// The extension field that marks such a check.
 const DERIVED_FIELD: u16 = 2;
 
+/// Replaces the author of a drain that a host has brought along. A real author has an `@`.
+const BROUGHT_BY: &str = "an operator before this host changed its keys";
+
 /// Identifies a drain in the whole cluster.
 pub type DrainId = u64;
 
@@ -102,6 +105,28 @@ impl DrainLedger {
         self.active.remove(&dropped);
         self.ended.remove(&dropped);
         Some(dropped)
+    }
+
+    /// What `node` takes along when it switches to unrelated keys: its own drains, marked so that it never spreads them. The mark
+    /// is part of the drain, so it is saved with it.
+    pub(crate) fn brought_by(&self, node: NodeKey) -> Self {
+        let mut brought = Self::default();
+        for (id, drain) in self.of_node(node) {
+            let marked = RemoteDrain { by: BROUGHT_BY.to_owned(), ..drain.clone() };
+            brought.merge(id, DrainState::Active(Arc::new(marked)));
+        }
+        brought
+    }
+
+    /// Whether this host has brought the drain along from before a switch of keys.
+    #[doc(hidden)]
+    pub fn is_brought(&self, id: DrainId) -> bool {
+        self.active.get(&id).is_some_and(|(_, drain)| drain.by == BROUGHT_BY)
+    }
+
+    /// Removes a drain without ending it, so that it can be learned again.
+    pub(crate) fn forget(&mut self, id: DrainId) {
+        self.active.remove(&id);
     }
 
     /// `None` if the drain is unknown.

@@ -1,6 +1,7 @@
 //! Random days with remote drains, restarts, lost disks and partitions.
 
 use super::*;
+use crate::virtual_time::host::key;
 use crate::virtual_time::machine::machine;
 use crate::virtual_time::process::SimulatedProcess;
 use crate::virtual_time::requests::{Addresses, command};
@@ -251,4 +252,56 @@ fn concurrent_drains_through_one_agent_leave_an_instance() {
         };
         assert_eq!(BTreeSet::from_iter(join_all([drain("h0"), drain("h1")]).await), [200, 409].into());
     });
+}
+
+/// Two clusters with one name and different keys: h0 and h1, and h2 and h3. The drained h1 moves to the second, and back.
+#[test]
+fn host_that_switches_keys_spreads_no_drain_and_obeys_its_own_until_it_has_its_peers() {
+    const MOVER: HostId = HostId(1);
+    for seed in shoal_testkit::seeds(1..31) {
+        script(&DayPlan { seed, ..DayPlan::calm(4) }, async |day| {
+            day.audits_writes.set(false);
+            let rng = &mut SmallRng::seed_from_u64(seed);
+            let give_key = |host: HostId, number: u8, join: &str| {
+                day.host(host).write("gossip.key", &key(number).to_base64());
+                day.host(host).configure("east", join, None);
+            };
+            let witness = RefCell::default();
+            for (host, join) in [(HostId(2), ""), (HostId(3), "'h2'")] {
+                give_key(host, 50, join);
+                reinstall(day, host, &witness).await;
+            }
+            for node in ["h1", "h3"] {
+                insist(FIRST, &format!("/v1/shoal/drains/{node}?force"), &Value::Null).await;
+            }
+            sleep(seconds(10)).await;
+
+            give_key(MOVER, 50, "'h2'");
+            begin(day, 1, Outage(Stop, AtOnce), 0).await.unwrap();
+            if rng.random() {
+                sleep(Duration::from_millis(rng.random_range(0..30))).await;
+                begin(day, 1, Outage(Kill, AtOnce), 0).await.unwrap();
+            }
+            for _ in 0..300 {
+                assert_eq!(listed(HostId(2)).await.unwrap(), ListedDrains::new(), "seed {seed}");
+                sleep(Duration::from_millis(100)).await;
+            }
+            assert_eq!(listed(MOVER).await.unwrap(), ListedDrains::new(), "seed {seed}");
+            assert_eq!(databases(HostId(2), "").await.unwrap().len(), 3, "seed {seed}");
+
+            // It returns, drained by the first cluster and now also by the second.
+            insist(HostId(2), "/v1/shoal/drains/h1?force", &Value::Null).await;
+            sleep(seconds(5)).await;
+            give_key(MOVER, 1, "'h0'");
+            let restart = begin(day, 1, Outage(Stop, AtOnce), 0);
+            for step in 0..2_000 {
+                let found = databases(FIRST, "").await.unwrap();
+                assert!(found.iter().all(|addr| addr.ip() != ip_of(MOVER)), "seed {seed}, step {step}");
+                sleep(Duration::from_millis(5)).await;
+            }
+            restart.await.unwrap();
+            assert_eq!(listed(FIRST).await.unwrap().len(), 2, "seed {seed}");
+            assert_eq!(listed(MOVER).await, listed(FIRST).await, "seed {seed}");
+        });
+    }
 }

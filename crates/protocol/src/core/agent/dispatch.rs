@@ -14,7 +14,7 @@ use crate::core::registry::LocalRegistry;
 use crate::core::replica::RepairQuestion;
 use crate::core::signal::Signal;
 use crate::core::transport::Inbound;
-use crate::model::Instant;
+use crate::model::{CatalogState, Instant};
 use crate::wire::frame::{Answer, Frame};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -302,6 +302,9 @@ impl Agent {
         loop {
             self.with_members(MemberList::review);
             self.with_registry(LocalRegistry::follow_others);
+            if self.lifecycle.bootstrap().state() == CatalogState::Complete {
+                self.drains.forget_brought(&mut self.cx);
+            }
             self.drains.review(&mut self.registry, &mut self.replica.own_table(&self.members), &mut self.cx);
             self.with_lifecycle(Lifecycle::follow_members);
             if !self.drain() {

@@ -170,7 +170,6 @@ impl Agent {
         out.emit(Event::MemberChanged(own));
         let former = old.replica.catalog();
         self.input(now, |it| it.with_registry(|registry, table, cx| registry.carry_over(former, table, cx)));
-        self.restore_drains(old.drains.ledger(), now);
         if let Some(transition) = old.keys.transition() {
             let (cluster, until) = (transition.name().to_owned(), transition.until());
             self.accept_former(FormerEnvelope { cluster, keyring: Some(ring), until }, rng.random(), now);
@@ -188,6 +187,7 @@ impl Agent {
             SearchInput::Begin { members: &[RememberedMember::at(responder)], has_names: false },
             now,
         );
+        self.restore_drains(&old.drains.ledger().brought_by(own), now);
         self.cx.out.emit(Event::KeyringChanged);
         let switch =
             KeySwitch { responder, keyring: old.keyring()?.clone(), address_book: old.address_book() };
