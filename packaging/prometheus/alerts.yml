@@ -199,13 +199,16 @@ groups:
           description: "Probes of live members are timing out because of packet loss or CPU starvation."
           runbook_url: "docs/alerts.md#shoalsuspicionsrefuted"
       - alert: ShoalHostLosesPackets
-        # Other agents repeat their pings to such a host too, but those are only a part of their probes.
+        # Other agents repeat their pings to such a host too, but those are only a part of their probes. Ten minutes
+        # have about 200 samples, which tells 20 % of loss from a few percent. An agent that has just started has fewer.
         expr: |
-          (rate(shoal_probes_retried_total[5m]) / rate(shoal_probes_sampled_total[5m]) > 0.15)
-          > on (job) group_left () 0.7 * max by (job) (
-            rate(shoal_probes_retried_total[5m]) / rate(shoal_probes_sampled_total[5m])
+          (rate(shoal_probes_retried_total[10m]) / rate(shoal_probes_sampled_total[10m]) > 0.1)
+          > on (job) group_left () 0.75 * max by (job) (
+            rate(shoal_probes_retried_total[10m]) / rate(shoal_probes_sampled_total[10m])
+            and increase(shoal_probes_retried_total[10m]) > 10
           )
-        for: 5m
+          and increase(shoal_probes_retried_total[10m]) > 10
+        for: 3m
         labels:
           severity: warning
         annotations:

@@ -1,12 +1,12 @@
 //! The routine work and the faults that an operator meets. Each episode ends with everything repaired.
 
 use super::super::day::Day;
-use super::super::machine::machine;
+use super::super::machine::{machine, site};
 use super::super::plan::{DayAction, DayEvent, OutageKind, OutageTiming};
 use super::super::requests::{command, insist};
 use super::super::timeline::now;
 use super::HOSTS;
-use crate::sim::{HostId, seed};
+use crate::sim::{HostId, Impairment, Links, seed};
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
@@ -41,6 +41,12 @@ pub(super) enum AlertEpisode {
     PowerCut,
     IsolatedClient,
     PacketLoss,
+    /// A host loses a fifth of its incoming or its outgoing packets.
+    OneWayLoss {
+        is_incoming: bool,
+    },
+    /// All paths lose one packet in a hundred, which is no fault.
+    BackgroundLoss,
     /// The host of `solo` dies, and an operator drains it so that it stays out when it boots. Then all other agents restart.
     DrainedDeadHost,
     /// The host of `solo` runs the manual's hook for a scale-in.
@@ -105,7 +111,8 @@ impl AlertEpisode {
     }
 
     pub(super) fn is_fault(self) -> bool {
-        Self::FAULTS.contains(&self) || matches!(self, Self::DrainedDeadHost | Self::LastHostScaledIn)
+        Self::FAULTS.contains(&self)
+            || matches!(self, Self::DrainedDeadHost | Self::LastHostScaledIn | Self::OneWayLoss { .. })
     }
 
     pub(super) const fn drains_solo(self) -> bool {
@@ -128,6 +135,9 @@ impl AlertEpisode {
             }
         };
         match self {
+            Self::OneWayLoss { is_incoming: true } => lose(Links::Into(vec![CLIENT_HOST]), 0.2).await,
+            Self::OneWayLoss { is_incoming: false } => lose(Links::OutOf(vec![CLIENT_HOST]), 0.2).await,
+            Self::BackgroundLoss => lose(Links::Into((0..HOSTS).map(HostId).collect()), 0.01).await,
             Self::DrainedDeadHost => {
                 let drain = format!("/v1/shoal/drains/h{}?force", SOLO_HOST.index());
                 let operator = async {
@@ -190,6 +200,14 @@ impl AlertEpisode {
             Self::PacketLoss => act(CLIENT_HOST, DayAction::Loss(rng.random_range(0.2..0.7)), 12 * 60).await,
         }
     }
+}
+
+async fn lose(links: Links, share: f64) {
+    let lasts = Duration::from_secs(17 * 60);
+    site(|site| site.impaired_until = now() + lasts);
+    let id = site(|site| site.network.impair(&links, Impairment::loss(share)));
+    sleep(lasts).await;
+    site(|site| site.network.lift(id));
 }
 
 async fn crash_solo(seconds: u64) {

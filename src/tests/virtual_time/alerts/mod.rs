@@ -110,6 +110,16 @@ fn alerts_fire_when_callers_suffer_and_only_then() {
 
 #[test]
 #[ignore = "needs promtool"]
+fn one_way_loss_names_its_host_and_background_loss_nobody() {
+    for seed in shoal_testkit::seeds(1..3) {
+        let loss = AlertEpisode::OneWayLoss { is_incoming: seed % 2 == 1 };
+        let day = ScrapedDay::run(seed, &[AlertEpisode::BackgroundLoss, loss]);
+        assert_eq!(day.verdicts(RULES), BTreeSet::new(), "seed {seed}");
+    }
+}
+
+#[test]
+#[ignore = "needs promtool"]
 fn rules_of_0_4_fail_for_a_drain_an_isolated_client_and_a_crash_loop() {
     let day = ScrapedDay::run(
         0,

@@ -84,6 +84,10 @@ impl ScrapeRecorder {
             ("truth_fault".to_owned(), episode.is_some_and(AlertEpisode::is_fault)),
             ("truth_drained{service='solo'}".to_owned(), episode.is_some_and(AlertEpisode::drains_solo)),
             (format!("truth_lossy{{{client}}}"), episode == Some(AlertEpisode::PacketLoss)),
+            (
+                format!("truth_lossy_one_way{{{client}}}"),
+                matches!(episode, Some(AlertEpisode::OneWayLoss { .. })),
+            ),
             (format!("truth_misconfigured{{{client}}}"), episode == Some(AlertEpisode::FailedReload)),
         ] {
             self.add(series, u8::from(holds));

@@ -32,6 +32,16 @@ groups:
         expr: |
           min_over_time(truth_lossy[10m]) == 1 unless on (instance) firing{alertname="ShoalHostLosesPackets"}
       - record: verdict
+        labels: {wrong: missed one-way loss}
+        expr: |
+          min_over_time(truth_lossy_one_way[15m]) == 1 unless on (instance) firing{alertname="ShoalHostLosesPackets"}
+      - record: verdict
+        labels: {wrong: packet loss without a fault}
+        expr: |
+          firing{alertname="ShoalHostLosesPackets"}
+          unless on () max_over_time(truth_lossy[12m]) == 1
+          unless on () max_over_time(truth_lossy_one_way[12m]) == 1
+      - record: verdict
         labels: {wrong: missed reload}
         expr: |
           min_over_time(truth_misconfigured[6m]) == 1 unless on (instance) firing{alertname="ShoalReloadFailed"}

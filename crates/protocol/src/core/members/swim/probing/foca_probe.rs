@@ -79,10 +79,10 @@ impl Swim {
         if !probe.accept(answer) {
             return;
         }
-        let rtt = probe.rtt(answer, now);
+        let (target, rtt) = (probe.target, probe.rtt(answer, now));
         self.note_success(rtt.is_some());
-        // Only these probes go to all members in turn, and a blocked path never answers directly.
-        if answer.direct {
+        // Only these probes go to all members in turn. On a blocked path, all answers are indirect, and only the first counts.
+        if self.probing.indirect.is_sample(target, answer.direct) {
             self.counters.probes_sampled += 1;
             self.counters.probes_retried += u64::from(rtt.is_none());
         }

@@ -4,6 +4,11 @@
 //! two datagrams, and each may have been lost. A probe without any answer is no sample, because its target
 //! may have failed. The estimate is a smoothed share.
 
+use crate::model::NodeKey;
+use std::collections::BTreeSet;
+
+/// Beyond this, blocked paths count as lossy ones.
+const INDIRECT_MAX: usize = 4_096;
 /// Weight of a new sample. The first samples are averaged instead.
 const GAIN: f64 = 1.0 / 8.0;
 /// Packet loss below this share is ignored.
@@ -42,9 +47,40 @@ impl Loss {
     }
 }
 
+/// The members whose last answer came through a helper.
+#[derive(Debug, Default)]
+pub(super) struct IndirectMembers(BTreeSet<NodeKey>);
+
+impl IndirectMembers {
+    /// Notes an answer, and returns whether it says anything about packet loss.
+    pub(super) fn is_sample(&mut self, member: NodeKey, is_direct: bool) -> bool {
+        if is_direct {
+            self.0.remove(&member);
+            return true;
+        }
+        let is_first = self.0.insert(member);
+        if self.0.len() > INDIRECT_MAX {
+            self.0.pop_first();
+        }
+        is_first
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn blocked_path_is_one_sample_and_few_are_remembered() {
+        let mut members = IndirectMembers::default();
+        let answers = [true, false, false, false, true, false];
+        assert_eq!(
+            answers.map(|is_direct| members.is_sample(NodeKey(1), is_direct)),
+            [true, true, false, false, true, true]
+        );
+        assert!((2..10_000).all(|key| members.is_sample(NodeKey(key), false)));
+        assert_eq!(members.0.len(), INDIRECT_MAX);
+    }
 
     #[test]
     fn derives_loss_per_datagram_from_unanswered_pings() {

@@ -68,6 +68,7 @@ pub(super) struct Probing {
     expected: ExpectedPing,
     owed: OwedNacks,
     loss: Loss,
+    indirect: loss::IndirectMembers,
     /// When the last roll call began.
     roll_call: Option<Instant>,
 }
