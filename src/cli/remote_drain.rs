@@ -54,6 +54,7 @@ pub(super) async fn end(
         1 => output.done(format_args!("ended the remote drain of {}", drain.subject()))?,
         count => output.done(format_args!("ended {count} remote drains of {}", drain.subject()))?,
     }
+    super::register::print_warning(client, output);
     for ended in &outcome.changed {
         output.note(on_one_line(&format!("ended the {}", ended.origin())));
     }

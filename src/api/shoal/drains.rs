@@ -41,16 +41,17 @@ pub(crate) async fn change(call: &Call) -> HandlerResult {
     let turn = call.app.within_timeout(call.app.drain_turn.lock()).await?;
     let view = call.app.view.load();
     let mut wanted = parse(call, &view)?;
+    let mut warnings = Vec::new();
     let (changed, state) = if call.method == Method::PUT {
         let id = choose_id(&mut wanted, &view)?;
-        unless_forced(call, check_target(&wanted, &view))?;
+        warnings.extend(unless_forced(call, check_target(&wanted, &view))?);
         (vec![(id, &wanted)], DrainState::Active(Arc::new(wanted.clone())))
     } else {
         let service = |drain: &RemoteDrain| drain.service.as_ref().map(|service| fold(service.as_str()));
         let matching =
             view.drains().of_node(wanted.node.key()).filter(|(_, drain)| service(drain) == service(&wanted));
         let matching: Vec<_> = matching.collect();
-        unless_forced(call, check_return(&matching, &view))?;
+        warnings.extend(unless_forced(call, check_return(&matching, &view))?);
         (matching, view.drains().end(wanted.by.clone()))
     };
     let ids: Vec<DrainId> = changed.iter().map(|(id, _)| *id).collect();
@@ -73,21 +74,22 @@ pub(crate) async fn change(call: &Call) -> HandlerResult {
         old_members: old.map(|peer| peer.record.name.to_string()).collect(),
     };
     let covered: Vec<&str> = covered_by(&wanted, &after).map(|instance| instance.record.id()).collect();
-    let mut warning = None;
     if call.method == Method::PUT && covered.len() > 1 && covered.contains(&call.query.get("service")) {
-        warning = Some(format!(
+        warnings.push(format!(
             "this ID is also a service's name, so the drain covers {} instances",
             covered.len()
         ));
     }
-    Ok(with_warning(json(&outcome, call.pretty())?, warning))
+    Ok(with_warning(json(&outcome, call.pretty())?, warnings))
 }
 
-fn unless_forced(call: &Call, check: Result<(), String>) -> Result<(), Failure> {
+/// Returns the objection as a warning if the caller has overridden it.
+fn unless_forced(call: &Call, check: Result<(), String>) -> Result<Option<String>, Failure> {
+    let Err(objection) = check else { return Ok(None) };
     if call.query.has("force") && ["true", "1", ""].contains(&call.query.get("force")) {
-        return Ok(());
+        return Ok(Some(format!("forced although {objection}")));
     }
-    check.map_err(|doubt| Failure::new(StatusCode::CONFLICT, format!("{doubt}; use --force to do it anyway")))
+    Err(Failure::new(StatusCode::CONFLICT, format!("{objection}; use --force to do it anyway")))
 }
 
 /// For an instance on the drained host.

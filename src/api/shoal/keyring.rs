@@ -7,8 +7,10 @@
 use crate::api::call::Call;
 use crate::api::call::exchange::refused;
 use crate::api::call::reply::{Failure, HandlerResult, done, json, with_warning};
-use crate::model::{KEY_WANT, KeyId, KeyMaterial, KeyringCommand, MemberStatus, MigrationNotice};
-use crate::request::Request;
+use crate::model::{
+    KEY_WANT, KeyId, KeyMaterial, KeyringCommand, KeyringError, MemberStatus, MigrationNotice,
+};
+use crate::request::{Request, RequestError};
 use crate::responses::EncryptionSummary;
 use crate::view::View;
 use http::StatusCode;
@@ -102,15 +104,29 @@ fn member_that_migrated_to(view: &View, key: KeyId) -> Option<String> {
 }
 
 pub(crate) async fn use_key(call: Call) -> HandlerResult {
-    let (id, force) = (key_id(&call)?, call.query.has("force"));
-    change(&call, KeyringCommand::Use { id, force }).await?;
-    Ok(with_warning(done(), call.app.keyring_warnings()))
+    let id = key_id(&call)?;
+    change_or_force(&call, |force| KeyringCommand::Use { id, force }).await
 }
 
 pub(crate) async fn remove(call: Call) -> HandlerResult {
-    let (id, force) = (key_id(&call)?, call.query.has("force"));
-    change(&call, KeyringCommand::Remove { id, force }).await?;
-    Ok(with_warning(done(), call.app.keyring_warnings()))
+    let id = key_id(&call)?;
+    change_or_force(&call, |force| KeyringCommand::Remove { id, force }).await
+}
+
+/// Tries the change without force first, so that a forced one can warn of what it has overridden.
+async fn change_or_force(call: &Call, command: impl Fn(bool) -> KeyringCommand) -> HandlerResult {
+    let mut warnings = Vec::new();
+    match call.ask(|reply| Request::Keyring(command(false), reply)).await? {
+        Err(RequestError::Keyring(
+            objection @ (KeyringError::Missing { .. } | KeyringError::InUse { .. }),
+        )) if call.query.has("force") => {
+            change(call, command(true)).await?;
+            warnings.push(format!("forced despite this objection: {objection}"));
+        }
+        result => result.map_err(refused)?,
+    }
+    warnings.extend(call.app.keyring_warnings());
+    Ok(with_warning(done(), warnings))
 }
 
 fn key_id(call: &Call) -> Result<KeyId, Failure> {
