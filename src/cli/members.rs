@@ -194,7 +194,7 @@ pub(super) async fn stop(args: Stop, output: &mut Output<'_>) -> Result<Exit, Cl
     if let Ok(Ok((found, _))) = tokio::time::timeout(std::time::Duration::from_secs(3), forecast).await {
         if let Some(failure) = found.restart.failure {
             output.note(format_args!(
-                "warning: the agent will not come back with its present files: {failure}"
+                "warning: its present files will cause a problem when the agent starts again: {failure}"
             ));
         } else if let Some(cluster) = found.restart.leaves_cluster {
             output.note(format_args!(

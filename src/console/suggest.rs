@@ -4,7 +4,9 @@ use strsim::damerau_levenshtein;
 /// one that begins with `word`.
 pub(crate) fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_lowercase();
-    let candidates: Vec<&str> = candidates.into_iter().collect();
+    let mut candidates: Vec<&str> = candidates.into_iter().collect();
+    // The distance is slow to compute for an oversized word, and too large anyway.
+    candidates.retain(|candidate| candidate.len() * 8 >= word.len());
     let distance_max = (word.chars().count() / 3).max(1);
     let distance =
         |candidate: &&str| (damerau_levenshtein(&word, &candidate.to_lowercase()), candidate.len());

@@ -96,7 +96,7 @@ fn health(model: &Model) -> Option<Line<'static>> {
         None => "since the start".to_owned(),
     };
     Some(Line::from(vec![
-        Span::styled(format!("health {score} ({word})  "), of_status(of)),
+        Span::styled(format!("agent {score} ({word})  "), of_status(of)),
         Span::raw(format!(
             "{} instances  {} checks  received {}  converged {}",
             status.catalog.instances,

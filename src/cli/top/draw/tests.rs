@@ -18,7 +18,7 @@ fn shows_everything_at_80_by_24() {
     let picture = as_text(&model, 80, 24);
     assert_eq!(picture.len(), 24);
     assert_eq!(picture[0], "n1 of shoal  2 alive  1 suspect  1 failed  0 left");
-    assert_eq!(picture[1], "health 1 (strained)  3 instances  4 checks  received 0s ago  converged for 2m");
+    assert_eq!(picture[1], "agent 1 (strained)  3 instances  4 checks  received 0s ago  converged for 2m");
     assert!(
         picture[2].starts_with("in 10/s 2.0kB/s  out 5.0/s 500B/s  probes 1.0/s  failed 0.0/s"),
         "{}",
