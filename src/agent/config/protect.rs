@@ -55,7 +55,8 @@ impl ProtectConfig {
         let unused = unlisted.map(|key| {
             Remark::new(format!("{FILES_KEY}: no [[protect]] rule lists {key}, so it signs nothing"), false)
         });
-        faults.chain(unused)
+        let defects = self.protection.defects().into_iter();
+        faults.chain(unused).chain(defects.map(|defect| Remark::new(format!("[[{KEY}]]: {defect}"), false)))
     }
 
     pub(super) fn show(&self) -> Vec<toml::Value> {

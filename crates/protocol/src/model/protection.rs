@@ -3,11 +3,11 @@
 //! Rules come only from local configuration. Owners [sign](crate::wire::signature) their instances, and readers hide the others
 //! between the catalog and the view. The catalog keeps and relays everything, so digests agree whatever each agent's rules are.
 
-use super::{KeyMaterial, ServiceName};
+use super::{KeyMaterial, ServiceName, is_hidden};
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 const PUBLIC_PREFIX: &str = "ed25519:";
 /// Keeps the gossip key, which every member has, from being used as a service key by mistake.
@@ -15,15 +15,40 @@ const PRIVATE_PREFIX: &str = "ed25519-private:";
 /// Templates read what follows one of these as a filter or a cluster.
 pub const SUFFIX_MARKS: [char; 4] = ['?', '@', '~', '|'];
 
+/// The y coordinates of the points of order 1, 2, 4 and 8, with both encodings of 0 and 1 (Chalkias et al. 2020, "Taming the many
+/// EdDSAs"). Anybody can sign for such a key, and 64 zeros, a natural placeholder, are one.
+const SMALL_ORDER: [&str; 7] = [
+    "0000000000000000000000000000000000000000000000000000000000000000",
+    "0100000000000000000000000000000000000000000000000000000000000000",
+    "26e8958fc2b227b045c3f489f2ef98f0d5dfac05d3c63339b13802886d53fc05",
+    "c7176a703d4dd84fba3c0b760d10670f2a2053fa2c39ccc64ec7fd7792ac037a",
+    "ecffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f",
+    "edffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f",
+    "eeffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f",
+];
+
 /// The public half of a service key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServicePublicKey(pub(crate) [u8; 32]);
 
 impl ServicePublicKey {
     fn parse(text: &str) -> Option<Self> {
-        let digits = text.trim().strip_prefix(PUBLIC_PREFIX)?.chars().map(|digit| digit.to_digit(16));
+        Self::from_hex(text.trim().strip_prefix(PUBLIC_PREFIX)?)
+    }
+
+    fn from_hex(text: &str) -> Option<Self> {
+        let digits = text.chars().map(|digit| digit.to_digit(16));
         let digits: [u32; 64] = digits.collect::<Option<Vec<_>>>()?.try_into().ok()?;
         Some(Self(std::array::from_fn(|at| (digits[2 * at] << 4 | digits[2 * at + 1]) as u8)))
+    }
+
+    /// Whether signatures for it need no secret.
+    pub(crate) fn has_small_order(mut self) -> bool {
+        static POINTS: LazyLock<[Option<ServicePublicKey>; 7]> =
+            LazyLock::new(|| SMALL_ORDER.map(ServicePublicKey::from_hex));
+        // The last bit is the sign of x.
+        self.0[31] &= 0x7f;
+        POINTS.contains(&Some(self))
     }
 
     /// Shows a key, or its first bytes.
@@ -144,6 +169,32 @@ impl Protection {
         Ok(())
     }
 
+    /// Why rules cannot work as they are written. Releases have accepted such rules, so these are no errors.
+    #[doc(hidden)]
+    pub fn defects(&self) -> Vec<String> {
+        let mut defects = Vec::new();
+        for rule in &self.rules {
+            for pattern in &rule.services {
+                if let Some(found) = pattern.chars().find(|c| is_hidden(*c) || c.is_whitespace()) {
+                    defects.push(format!(
+                        "the name \"{}\" has the invisible character U+{:04X}, so it does not protect what it seems to: \
+                         expected the name as you would type it",
+                        pattern.escape_default(),
+                        u32::from(found)
+                    ));
+                }
+            }
+            for key in rule.keys.iter().filter(|key| key.has_small_order()) {
+                defects.push(format!(
+                    "anybody could sign for the key {key} of {:?}, so it matches no signature: expected a key from \
+                     `shoal protect keygen`",
+                    rule.services[0]
+                ));
+            }
+        }
+        defects
+    }
+
     /// In the order of the configuration.
     pub fn rules(&self) -> &[ProtectRule] {
         &self.rules
@@ -256,6 +307,48 @@ mod tests {
             });
             let expected = matching.max_by_key(|pattern| (!pattern.ends_with('*'), pattern.len()));
             assert_eq!(protection.rule_of_label(&label).map(|rule| &rule.services[0]), expected);
+        }
+    }
+
+    /// With the neutral element as `R` and 0 as `S`, a signature is valid for one in eight messages or more.
+    #[test]
+    fn keys_of_small_order_are_those_for_which_a_constant_signature_passes() {
+        use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
+        let signature: [u8; 64] = std::array::from_fn(|at| u8::from(at == 0));
+        let is_forged = |key: ServicePublicKey| {
+            (0..=u8::MAX)
+                .any(|message| UnparsedPublicKey::new(&ED25519, key.0).verify(&[message], &signature).is_ok())
+        };
+        for (index, text) in SMALL_ORDER.into_iter().enumerate() {
+            let mut key = ServicePublicKey::from_hex(text).expect("valid");
+            assert!(key.has_small_order(), "{key}");
+            // The last two are not canonical, and a library may reject them by itself.
+            assert!(index >= 5 || is_forged(key), "{key}");
+            key.0[31] |= 0x80;
+            assert!(key.has_small_order(), "{key}");
+        }
+        let real = ServiceKey::parse(&ServiceKey::line_of([1; 32])).expect("valid").public();
+        assert!(!real.has_small_order() && !is_forged(real));
+    }
+
+    #[test]
+    fn rule_that_cannot_work_is_accepted_with_a_defect() {
+        let (placeholder, real) =
+            (format!("ed25519:{}", "0".repeat(64)), format!("ed25519:{}", "3".repeat(64)));
+        for (name, key, expected) in [
+            ("db\u{a0}", &real, Some("U+00A0")),
+            ("\u{feff}db", &real, Some("U+FEFF")),
+            ("d\u{200b}b*", &real, Some("U+200B")),
+            ("db", &placeholder, Some("anybody could sign")),
+            ("dä-*", &real, None),
+        ] {
+            let mut protection = Protection::default();
+            protection
+                .add_rule(&[name.to_owned()], std::slice::from_ref(key), true, None)
+                .expect("is accepted");
+            let defects = protection.defects();
+            assert_eq!(defects.len(), usize::from(expected.is_some()), "{name:?}");
+            assert!(expected.is_none_or(|text| defects[0].contains(text)), "{defects:?}");
         }
     }
 

@@ -37,9 +37,10 @@ impl InstanceSignature {
 
     /// Whether `key` has signed exactly this record for `owner`.
     pub fn is_valid(&self, service: &PackedService, owner: NodeKey, key: &ServicePublicKey) -> bool {
-        UnparsedPublicKey::new(&ED25519, key.0)
-            .verify(&message(service.unpack(), owner, self.ip), &self.bytes)
-            .is_ok()
+        !key.has_small_order()
+            && UnparsedPublicKey::new(&ED25519, key.0)
+                .verify(&message(service.unpack(), owner, self.ip), &self.bytes)
+                .is_ok()
     }
 }
 
