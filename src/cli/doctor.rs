@@ -308,10 +308,11 @@ mod tests {
 
     #[test]
     fn formats_findings_at_80_columns_with_the_remedy_on_one_line() {
-        let finding = DoctorFinding::new("clock_skew", Severity::Warning, "n2")
-            .seen("its clock is 1m30s behind this host's, ".repeat(4))
-            .means("logs\nlie")
-            .remedy(format!("`{}`", "timedatectl ".repeat(12).trim_end()));
+        let finding =
+            DoctorFinding::new(crate::doctor::finding::FindingName::ClockSkew, Severity::Warning, "n2")
+                .seen("its clock is 1m30s behind this host's, ".repeat(4))
+                .means("logs\nlie")
+                .remedy(format!("`{}`", "timedatectl ".repeat(12).trim_end()));
         let lines = lines(&finding);
         assert_eq!(lines[0], "WARNING: clock_skew: n2");
         assert!(

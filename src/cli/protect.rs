@@ -6,6 +6,7 @@ use crate::client::{Client, Error};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::table::on_one_line;
+use crate::doctor::connections::reaches_nobody;
 use crate::model::protection::{Protection, ServiceKey};
 use crate::responses::{ProtectReport, ProtectedRow};
 use std::path::{Path, PathBuf};
@@ -29,7 +30,7 @@ pub enum ProtectCommand {
     /// List the instances of protected services, and why any is or would be hidden
     #[command(after_help = "JSON fields: service, id, node, cluster, address, key, hidden, problem, why.\n\
         Exit status 1: the rules hide something, or would if they were enforced; or the agent has no rule,\n\
-        or lacks its cluster's catalog.")]
+        has one that cannot work, lacks its cluster's catalog, or reaches no other member.")]
     Status(ProtectStatusFlags),
 }
 
@@ -52,8 +53,12 @@ fn keygen(file: &Path, mut services: Vec<String>, output: &mut Output<'_>) -> Re
         let name = file.file_name().unwrap_or_default().to_string_lossy();
         services.extend(name.split('.').find(|part| !part.is_empty()).map(str::to_owned));
     }
-    let checked = Protection::default().add_rule(&services, &[], false, None);
+    let mut protection = Protection::default();
+    let checked = protection.add_rule(&services, &[], false, None);
     checked.map_err(|why| CliFailure::usage(format!("{why}; name the service with --service")))?;
+    for defect in protection.defects() {
+        output.error(format_args!("warning: {defect}"));
+    }
     // `rand::random` is cryptographically secure and seeded by the system.
     let line = ServiceKey::line_of(rand::random());
     let public = ServiceKey::parse(&line).expect("any 32 bytes are a key").public();
@@ -105,7 +110,7 @@ pub(super) async fn note_hidden(common: &Common, service: Option<&str>, output: 
 }
 
 async fn status(client: &Client, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let ProtectReport { enforced, unenforced, complete, instances } = fetch(client, "").await?;
+    let ProtectReport { enforced, unenforced, complete, instances, defects } = fetch(client, "").await?;
     if enforced.is_empty() && unenforced.is_empty() {
         return Err(CliFailure::no(
             "this agent protects no service: expected version 0.5.0 and a [[protect]] rule",
@@ -134,8 +139,14 @@ async fn status(client: &Client, output: &mut Output<'_>) -> Result<Exit, CliFai
             output.note(format_args!("{state}: {}", patterns.join(", ")));
         }
     }
+    if !defects.is_empty() {
+        return Err(CliFailure::no(format!("a [[protect]] rule cannot work: {}", defects.join("\n"))));
+    }
     if !complete {
         return Err(CliFailure::no("this agent lacks its cluster's catalog, so the list may be incomplete"));
+    }
+    if reaches_nobody(&client.members().await?) {
+        return Err(CliFailure::no("this agent reaches no other member, so the list may be incomplete"));
     }
     Ok(if instances.iter().any(|row| row.problem.is_some()) { Exit::No } else { Exit::Done })
 }

@@ -1,5 +1,6 @@
 //! The report of a diagnosis: findings, and examinations without findings.
 
+pub(crate) use super::names::{FindingCause, FindingName};
 use serde::Serialize;
 
 /// The severity of a finding, ordered from mild to severe.
@@ -24,13 +25,23 @@ impl Severity {
     }
 }
 
-/// A finding. `docs/doctor.md` has a section for each name.
+/// A host that a finding is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum FindingSubject {
+    Node(String),
+    GossipAddress(String),
+}
+
+/// One observation, with its meaning and its remedy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct DoctorFinding {
-    pub(crate) name: &'static str,
+    pub(crate) name: FindingName,
     pub(crate) severity: Severity,
-    /// The subject: a node, an address or a file.
+    /// The subject in words: a node, an address or a file. A long list is cut.
     pub(crate) about: String,
+    /// The hosts at fault, if the name's cause is [`FindingCause::Subjects`].
+    #[serde(skip)]
+    pub(crate) subjects: Vec<FindingSubject>,
     /// The observation, with its figures.
     pub(crate) seen: String,
     /// What the observation means.
@@ -41,9 +52,19 @@ pub(crate) struct DoctorFinding {
 }
 
 impl DoctorFinding {
-    pub(crate) fn new(name: &'static str, severity: Severity, about: impl Into<String>) -> Self {
-        let about = about.into();
-        Self { name, severity, about, seen: String::new(), means: String::new(), remedy: String::new() }
+    pub(crate) fn new(name: FindingName, severity: Severity, about: impl Into<String>) -> Self {
+        let (seen, means, remedy) = Default::default();
+        Self { name, severity, about: about.into(), subjects: Vec::new(), seen, means, remedy }
+    }
+
+    pub(crate) fn of_nodes(mut self, nodes: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.subjects.extend(nodes.into_iter().map(|node| FindingSubject::Node(node.into())));
+        self
+    }
+
+    pub(crate) fn of_address(mut self, address: &str) -> Self {
+        self.subjects.push(FindingSubject::GossipAddress(address.to_owned()));
+        self
     }
 
     pub(crate) fn seen(mut self, text: impl Into<String>) -> Self {

@@ -2,7 +2,7 @@
 //!
 //! It reads the kernel's table of listeners. Monitors run the plain doctor regularly, so it must not connect to any server.
 
-use super::finding::{DoctorFinding, Severity};
+use super::finding::{DoctorFinding, FindingName, Severity};
 use crate::client::{Client, Error, Health};
 use crate::os::listeners::TcpListeners;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,7 @@ pub(crate) async fn loopback_only(client: &Client, node: IpAddr) -> Result<Vec<D
         // Only an address of this host can be bound. The command may run in a container, or the instance elsewhere.
         if is_usable && accepts_only_on_loopback(bound, ip) && UdpSocket::bind((ip, 0)).is_ok() {
             findings.push(
-                DoctorFinding::new("listens_on_loopback", Severity::Warning, &service.id)
+                DoctorFinding::new(FindingName::ListensOnLoopback, Severity::Warning, &service.id)
                     .seen(format!(
                         "port {} accepts connections on loopback, but refuses them at {ip}",
                         service.port

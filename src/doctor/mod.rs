@@ -7,5 +7,6 @@ pub(crate) mod judge;
 pub(crate) mod key_census;
 pub(crate) mod key_report;
 pub(crate) mod loopback;
+mod names;
 pub(crate) mod offline;
 pub(crate) mod resolver;

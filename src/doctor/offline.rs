@@ -1,6 +1,6 @@
 //! Examines the socket, the port, the configuration and the data directory when no agent answers.
 
-use super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use crate::client::{Address, Error};
 use crate::os;
 use crate::os::shell_word;
@@ -164,13 +164,13 @@ pub(crate) fn judge(facts: &OfflineFacts) -> DoctorReport {
     };
     report.add(match facts.socket {
         SocketState::Tcp => found(
-            "no_agent",
+            FindingName::NoAgent,
             "no agent answers at this address",
             "no agent runs there, or it was started without --http and this address",
             "use the agent's Unix socket (--socket PATH), and check its --http flag",
         ),
         SocketState::Missing => found(
-            "no_agent",
+            FindingName::NoAgent,
             "the socket does not exist",
             "no agent runs for this user, or its socket has another path",
             &format!(
@@ -179,25 +179,25 @@ pub(crate) fn judge(facts: &OfflineFacts) -> DoctorReport {
             ),
         ),
         SocketState::Other => found(
-            "no_socket",
+            FindingName::NoSocket,
             "the file is not a socket",
             "an agent does not start with this path, because it would have to replace the file",
             &format!("look at the file (`ls -l {}`) and move it away, or pass another --socket", shell_word(path)),
         ),
         SocketState::Stale => found(
-            "stale_socket",
+            FindingName::StaleSocket,
             "the socket exists, but no process listens",
             "the agent was killed, or crashed; the next start replaces the file",
             &format!("look for the reason in the log (`journalctl -u shoal -n 50`), and {start}"),
         ),
         SocketState::Denied => found(
-            "socket_denied",
+            FindingName::SocketDenied,
             "this user does not have permission to connect",
             "the socket belongs to the agent's user; the agent itself may be healthy",
             "run this command as that user or as root (`sudo shoal doctor`), or set socket_group and socket_mode",
         ),
         SocketState::Silent => found(
-            "agent_silent",
+            FindingName::AgentSilent,
             "a process listens, but does not answer",
             "the agent is suspended or the host swaps, or the process is not an agent",
             "run `systemctl status shoal`; continue a suspended agent with `kill -CONT PID`, otherwise restart it",
@@ -207,7 +207,7 @@ pub(crate) fn judge(facts: &OfflineFacts) -> DoctorReport {
     if let Some(holder) = &facts.port_taken_by {
         let bind = if let ConfigState::Good { bind, .. } = &facts.config { bind } else { "" };
         report.add(
-            DoctorFinding::new("port_in_use", Severity::Critical, bind)
+            DoctorFinding::new(FindingName::PortInUse, Severity::Critical, bind)
                 .seen(format!("{holder} uses UDP {bind}, the agent's gossip address"))
                 .means("an agent with this configuration does not start")
                 .remedy(
@@ -219,7 +219,7 @@ pub(crate) fn judge(facts: &OfflineFacts) -> DoctorReport {
     if let Some(holder) = &facts.data_dir_held_by {
         let dir = if let ConfigState::Good { data_dir: Some(dir), .. } = &facts.config { dir } else { "" };
         report.add(
-            DoctorFinding::new("data_dir_in_use", Severity::Critical, dir)
+            DoctorFinding::new(FindingName::DataDirInUse, Severity::Critical, dir)
                 .seen(format!("{holder} has locked {dir}"))
                 .means("an agent uses this data directory, and its socket has another path")
                 .remedy("pass --socket with the path that this agent printed (`ps -o args= -p PID` shows its flags)"),
@@ -233,13 +233,13 @@ fn judge_config(facts: &OfflineFacts, report: &mut DoctorReport) {
     let before = report.findings.len();
     match &facts.config {
         ConfigState::Bad(error) => report.add(
-            DoctorFinding::new("config_invalid", Severity::Critical, "configuration")
+            DoctorFinding::new(FindingName::ConfigInvalid, Severity::Critical, "configuration")
                 .seen(error)
                 .means("an agent with this configuration does not start")
                 .remedy(format!("correct it, then run `shoal config check{}`", facts.config_files)),
         ),
         ConfigState::Unknown(why) => report.add(
-            DoctorFinding::new("config_unchecked", Severity::Note, "configuration")
+            DoctorFinding::new(FindingName::ConfigUnchecked, Severity::Note, "configuration")
                 .seen(why)
                 .means("the configuration could not be checked")
                 .remedy(format!("run `shoal config check{}`", facts.config_files)),
@@ -284,7 +284,7 @@ mod tests {
             (SocketState::Silent, "agent_silent"),
         ] {
             let report = judge(&facts(socket));
-            assert_eq!((report.findings.len(), report.findings[0].name), (1, name), "{socket:?}");
+            assert_eq!((report.findings.len(), report.findings[0].name.as_str()), (1, name), "{socket:?}");
             assert_eq!(report.passed[0].seen, "valid (--config a.toml), gossip at 10.0.0.1:7946");
         }
         assert!(
@@ -304,13 +304,13 @@ mod tests {
         let mut stuck = facts(SocketState::Missing);
         stuck.port_taken_by = Some("process 12 (named)".to_owned());
         stuck.data_dir_held_by = Some("process 13 (shoal)".to_owned());
-        let names: Vec<&str> = judge(&stuck).findings.iter().map(|f| f.name).collect();
+        let names: Vec<&str> = judge(&stuck).findings.iter().map(|f| f.name.as_str()).collect();
         assert_eq!(names, ["no_agent", "port_in_use", "data_dir_in_use"]);
         let bad = OfflineFacts {
             config: ConfigState::Bad("a.toml: bind = 7".to_owned()),
             ..facts(SocketState::Missing)
         };
-        assert_eq!(judge(&bad).findings[1].name, "config_invalid");
+        assert_eq!(judge(&bad).findings[1].name.as_str(), "config_invalid");
         assert!(matches!(parse_config("bind = \"127.0.0.1:1\"\n# a remark\n"), ConfigState::Good { .. }));
         assert!(matches!(parse_config("<html>"), ConfigState::Unknown(_)));
     }

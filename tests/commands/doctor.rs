@@ -332,28 +332,12 @@ fn refuses_more_than_4_concurrent_diagnostics() {
     assert_eq!((done, refused), (4, 8), "{answers:?}");
 }
 
-/// The names of findings in the source code: first arguments, and first fields of tuples.
-fn names_in(dir: &Path, names: &mut Vec<String>) {
-    let pattern = regex::Regex::new(r#"(?:Finding::new\(|found\(|=> \(|\{ \(|\()\s*"([a-z]+(?:_[a-z]+)+|isolated|segments|stalls|unsealed|forged|malformed)","#)
-        .expect("is one");
-    for entry in fs::read_dir(dir).expect("is there") {
-        let path = entry.expect("is readable").path();
-        if path.is_dir() {
-            names_in(&path, names);
-        } else {
-            let text = fs::read_to_string(&path).expect("is text");
-            let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-            names.extend(pattern.captures_iter(code).map(|found| found[1].to_owned()));
-        }
-    }
-}
-
 #[test]
 fn findings_match_the_sections_of_the_doctor_page() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut names = Vec::new();
-    names_in(&root.join("src/doctor"), &mut names);
-    names.retain(|name| !name.starts_with("shoal_"));
+    let source = fs::read_to_string(root.join("src/doctor/names.rs")).expect("is there");
+    let pattern = regex::Regex::new(r#"(?m)^    \w+ = "(\w+)","#).expect("is one");
+    let mut names: Vec<_> = pattern.captures_iter(&source).map(|found| found[1].to_owned()).collect();
     names.sort();
     names.dedup();
     let page = fs::read_to_string(root.join("docs/doctor.md")).expect("is there");

@@ -14,6 +14,7 @@ mod demo;
 mod doctor;
 mod first_hour;
 mod forecast;
+mod gates;
 mod heartbeat;
 mod holders;
 mod live_views;

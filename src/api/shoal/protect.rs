@@ -35,9 +35,16 @@ pub(crate) async fn report(call: &Call) -> HandlerResult {
         instances.retain(|row| row.problem.is_some() || !call.query.has("rejected"));
         instances.extend(linked.into_iter().map(|service| linked_row(&view, service)));
         instances.sort_by_cached_key(ProtectedRow::subject);
+        let defects = view.protection().defects();
         let complete = view.catalog_state().is_confirmed();
         json(
-            &ProtectReport { enforced: patterns(true), unenforced: patterns(false), complete, instances },
+            &ProtectReport {
+                enforced: patterns(true),
+                unenforced: patterns(false),
+                complete,
+                instances,
+                defects,
+            },
             call.pretty(),
         )
     };

@@ -1,6 +1,6 @@
 //! Whether other members can reach the address that this agent advertises.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::Facts;
 use crate::os::shell_word;
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     for lost in &e.lost_addresses {
         let flag = lost.key.as_str();
         report.add(
-            DoctorFinding::new("address_gone", Severity::Critical, &lost.address)
+            DoctorFinding::new(FindingName::AddressGone, Severity::Critical, &lost.address)
                 .seen(format!("{flag} = {:?}: this host no longer has the address {}", lost.configured, lost.address))
                 .means(match flag {
                     "http" | "xds" | "dns" => "clients cannot reach the service at this address",
@@ -32,7 +32,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         repeated.into_iter().map(|at| (at, facts.running_at(at))).filter(|(_, names)| names.len() > 1)
     {
         report.add(
-            DoctorFinding::new("address_shared", Severity::Critical, address)
+            DoctorFinding::new(FindingName::AddressShared, Severity::Critical, address)
+                .of_address(address)
                 .seen(format!("{} have one address, {address}", names.join(" and ")))
                 .means("datagrams and requests reach either host by chance; if one has just replaced the other, this ends in seconds")
                 .remedy("compare `ip addr` and the setting advertise on these hosts, and give one of them another address"),
@@ -54,7 +55,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     if advertised.ip().is_unspecified() || (advertised.ip().is_loopback() && !on_other_hosts.is_empty()) {
         let example = on_other_hosts.first().map(|addr| format!(" (another member is at {addr})"));
         report.add(
-            DoctorFinding::new("advertise_unreachable", Severity::Critical, &e.node)
+            DoctorFinding::new(FindingName::AdvertiseUnreachable, Severity::Critical, &e.node)
                 .seen(format!("this agent advertises {advertised}, and {} members are on other hosts", on_other_hosts.len()))
                 .means("datagrams to that address do not leave the sender's host, so other hosts cannot reach this agent")
                 .remedy(remedy(&example.unwrap_or_default())),
@@ -67,7 +68,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     if !advertised.ip().is_loopback() && !on_loopback.is_empty() {
         let names = on_loopback.join(", ");
         report.add(
-            DoctorFinding::new("member_on_loopback", Severity::Critical, &names)
+            DoctorFinding::new(FindingName::MemberOnLoopback, Severity::Critical, &names)
                 .seen(format!("{names} advertise a loopback address, and this host is at {advertised}"))
                 .means("other hosts cannot reach them")
                 .remedy(format!(
@@ -90,7 +91,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             ""
         };
         report.add(
-            DoctorFinding::new("seen_elsewhere", Severity::Warning, &e.node)
+            DoctorFinding::new(FindingName::SeenElsewhere, Severity::Warning, &e.node)
                 .seen(format!("other members receive this agent's datagrams from {list}, but it advertises {advertised}"))
                 .means(format!(
                     "there is address translation or a second interface: answers to this agent arrive, but whether \
@@ -117,12 +118,12 @@ mod tests {
     #[test]
     fn finds_loopback_addresses_in_a_cluster_of_several_hosts() {
         let own = found(judge, |facts| facts.examination.advertised = "127.0.0.1:7946".to_owned());
-        assert_eq!((own[0].name, own[0].severity), ("advertise_unreachable", Severity::Critical));
+        assert_eq!((own[0].name.as_str(), own[0].severity), ("advertise_unreachable", Severity::Critical));
         assert!(
             own[0].remedy.contains("--advertise ADDRESS:7946") && own[0].remedy.contains("10.0.0.2:7946")
         );
         let theirs = found(judge, |facts| facts.members[1].address = "127.0.0.1:7946".to_owned());
-        assert_eq!((theirs[0].name, theirs[0].about.as_str()), ("member_on_loopback", "n2"));
+        assert_eq!((theirs[0].name.as_str(), theirs[0].about.as_str()), ("member_on_loopback", "n2"));
     }
 
     #[test]
@@ -132,7 +133,7 @@ mod tests {
             let [key, configured, address] = lost;
             facts.examination.lost_addresses = vec![LostAddress { key, configured, address }];
         })[0];
-        assert_eq!((gone.name, gone.severity), ("address_gone", Severity::Critical));
+        assert_eq!((gone.name.as_str(), gone.severity), ("address_gone", Severity::Critical));
         assert!(
             gone.seen.contains("no longer has the address 10.0.0.1:7946") && gone.remedy.contains("--bind")
         );
@@ -155,7 +156,7 @@ mod tests {
     #[test]
     fn finds_address_translation() {
         let seen = found(judge, |facts| facts.examination.links[0].saw = Some("192.0.2.1:40000".to_owned()));
-        assert_eq!((seen[0].name, seen[0].severity), ("seen_elsewhere", Severity::Warning));
+        assert_eq!((seen[0].name.as_str(), seen[0].severity), ("seen_elsewhere", Severity::Warning));
         assert!(seen[0].seen.contains("192.0.2.1:40000"));
     }
 }

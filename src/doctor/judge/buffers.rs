@@ -1,6 +1,6 @@
 //! The buffers of the gossip socket, and the datagrams that the kernel dropped because a buffer was full.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, show_bytes};
 
 /// Number of other members from which on bursts exceed the default buffers of the kernel.
@@ -21,7 +21,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     if drops > 0 {
         let room = granted.map_or("unknown".to_owned(), show_bytes);
         report.add(
-            DoctorFinding::new("receive_buffer_overflow", Severity::Warning, &e.node)
+            DoctorFinding::new(FindingName::ReceiveBufferOverflow, Severity::Warning, &e.node)
                 .seen(format!("the kernel dropped {drops} datagrams because the receive buffer was full ({room})"))
                 .means(
                     "the agent read too slowly (it was suspended, or the host is overloaded), or a burst was larger \
@@ -35,7 +35,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         let max = socket.receive_buffer_max.map_or("unknown".to_owned(), |max| max.to_string());
         report.add(
             DoctorFinding::new(
-                "receive_buffer_small",
+                FindingName::ReceiveBufferSmall,
                 if matters { Severity::Warning } else { Severity::Note },
                 &e.node,
             )
@@ -64,7 +64,7 @@ mod tests {
     fn small_buffer_is_a_note_and_in_a_large_cluster_a_warning() {
         let small = |facts: &mut Facts| facts.examination.socket.receive_buffer = Some(425_984);
         let note = &found(judge, small)[0];
-        assert_eq!((note.name, note.severity), ("receive_buffer_small", Severity::Note));
+        assert_eq!((note.name.as_str(), note.severity), ("receive_buffer_small", Severity::Note));
         assert!(note.seen.starts_with("the receive buffer has 208 KiB, expected 4096 KiB"), "{}", note.seen);
         assert!(note.remedy.contains("sysctl -w net.core.rmem_max=4194304"));
         let large = found(judge, |facts| {

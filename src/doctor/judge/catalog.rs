@@ -1,6 +1,6 @@
 //! Whether the agent has its cluster's catalog.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, listed};
 use crate::model::CatalogState;
 
@@ -39,7 +39,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             .to_owned()
     };
     report.add(
-        DoctorFinding::new("catalog_incomplete", severity, &facts.examination.node)
+        DoctorFinding::new(FindingName::CatalogIncomplete, severity, &facts.examination.node)
             .seen(seen)
             .means(means)
             .remedy(

@@ -1,6 +1,6 @@
 //! The wall clocks of the members. The protocol does not depend on them, but people compare times in logs.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count, show_span, times};
 
 /// Difference from which on a clock counts as wrong. Synchronized clocks differ by much less.
@@ -23,7 +23,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     if wrong.len() >= 2 && wrong.len() * 2 > skews.len() {
         let typical = median(wrong.iter().map(|(_, skew)| *skew).collect());
         report.add(
-            DoctorFinding::new("clock_skew", Severity::Warning, &e.node)
+            DoctorFinding::new(FindingName::ClockSkew, Severity::Warning, &e.node)
+                .of_nodes([&e.node])
                 .seen(format!(
                     "{} of {} members: {}",
                     wrong.len(),
@@ -36,7 +37,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     } else {
         for (node, skew) in wrong {
             report.add(
-                DoctorFinding::new("clock_skew", Severity::Warning, *node)
+                DoctorFinding::new(FindingName::ClockSkew, Severity::Warning, *node)
+                    .of_nodes([*node])
                     .seen(ahead(*skew, "its clock"))
                     .means(MEANS)
                     .remedy(format!("on {node}, {REMEDY}")),
@@ -48,7 +50,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         let severity = if ago < RECENT_MS { Severity::Warning } else { Severity::Note };
         let way = if process.clock_jump_ms < 0 { "back" } else { "ahead" };
         report.add(
-            DoctorFinding::new("clock_jumped", severity, &e.node)
+            DoctorFinding::new(FindingName::ClockJumped, severity, &e.node)
                 .seen(format!(
                     "the clock was set {} while the agent ran, the last time {} {way}, {} ago",
                     times(process.clock_jumps),
@@ -113,7 +115,7 @@ mod tests {
             }
         };
         let recent = found(judge, set(60_000));
-        assert_eq!((recent[0].name, recent[0].severity), ("clock_jumped", Severity::Warning));
+        assert_eq!((recent[0].name.as_str(), recent[0].severity), ("clock_jumped", Severity::Warning));
         assert!(recent[0].seen.contains("3s back, 1m0s ago"), "{}", recent[0].seen);
         assert_eq!(found(judge, set(7_200_000))[0].severity, Severity::Note);
     }

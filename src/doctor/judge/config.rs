@@ -1,6 +1,6 @@
 //! Whether the agent runs as its files say, and would survive a restart.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count, listed};
 
 const WARNINGS_MAX: usize = 20;
@@ -9,7 +9,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let node = &facts.examination.node;
     if facts.templates_failing > 0 {
         report.add(
-            DoctorFinding::new("template_failing", Severity::Warning, node)
+            DoctorFinding::new(FindingName::TemplateFailing, Severity::Warning, node)
                 .seen(format!("the last run of {} failed", count(facts.templates_failing, "template")))
                 .means("a rendered file, or the program that reads it, misses changes")
                 .remedy(if facts.catalog_state.is_confirmed() {
@@ -25,7 +25,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         |warning: &String| facts.restart.as_ref().is_some_and(|forecast| forecast.faults.contains(warning));
     for warning in facts.warnings.iter().filter(|warning| !is_fault(warning)).take(WARNINGS_MAX) {
         report.add(
-            DoctorFinding::new("agent_warning", Severity::Note, node)
+            DoctorFinding::new(FindingName::AgentWarning, Severity::Note, node)
                 .seen(warning)
                 .means("the agent warned of this after a change, and it still holds")
                 .remedy("unless you intend it, correct the cause; after editing a file, run `shoal reload`"),
@@ -35,7 +35,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     if let Some(why) = &forecast.unchecked {
         return report.add(
-            DoctorFinding::new("config_unchecked", Severity::Note, node)
+            DoctorFinding::new(FindingName::ConfigUnchecked, Severity::Note, node)
                 .seen(why)
                 .means("it is unknown whether the agent would start again")
                 .remedy("run `shoal config check` with the agent's flags, as the agent's user"),
@@ -43,7 +43,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     }
     if let Some(failure) = &forecast.failure {
         report.add(
-            DoctorFinding::new("restart_would_fail", Severity::Critical, node)
+            DoctorFinding::new(FindingName::RestartWouldFail, Severity::Critical, node)
                 .seen(failure)
                 .means(
                     "the agent keeps running, but would not come back after a crash, a reboot or an upgrade",
@@ -53,7 +53,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     }
     if let Some(cluster) = &forecast.leaves_cluster {
         report.add(
-            DoctorFinding::new("restart_would_leave", Severity::Warning, node)
+            DoctorFinding::new(FindingName::RestartWouldLeave, Severity::Warning, node)
                 .seen(format!("the next start would leave the live cluster {cluster}"))
                 .means("callers there would lose this host's services, even if the restart is not planned")
                 .remedy("unless you are moving this host, correct `cluster`, `bind` or the former_ settings"),
@@ -63,7 +63,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let mut needs_restart = forecast.needs_restart.clone();
     if needs_restart.extract_if(.., |key| key == "http_require_token").count() > 0 {
         report.add(
-            DoctorFinding::new("restart_would_open", Severity::Warning, node)
+            DoctorFinding::new(FindingName::RestartWouldOpen, Severity::Warning, node)
                 .seen("the running agent requires tokens over TCP, but its files no longer do")
                 .means("after the next restart, even an unplanned one, revoked tokens and callers without one are admitted")
                 .remedy("set http_require_token = true and run `shoal reload`; to open the API, restart the agent"),
@@ -71,7 +71,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     }
     if !forecast.untested.is_empty() {
         report.add(
-            DoctorFinding::new("config_unchecked", Severity::Note, node)
+            DoctorFinding::new(FindingName::ConfigUnchecked, Severity::Note, node)
                 .seen(format!("the agent cannot try the change of {}", listed(&forecast.untested)))
                 .means("it is unknown whether the agent would start, rejoin and keep its services healthy")
                 .remedy(
@@ -84,7 +84,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     }
     if !forecast.faults.is_empty() {
         report.add(
-            DoctorFinding::new("config_faulty", Severity::Warning, node)
+            DoctorFinding::new(FindingName::ConfigFaulty, Severity::Warning, node)
                 .seen(listed(&forecast.faults))
                 .means("the agent starts with these files, but this part does not work")
                 .remedy("correct the files, and run `shoal reload`"),
@@ -95,7 +95,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     {
         if !changes.is_empty() {
             report.add(
-                DoctorFinding::new("config_differs", Severity::Warning, node)
+                DoctorFinding::new(FindingName::ConfigDiffers, Severity::Warning, node)
                     .seen(format!("the running agent and its files differ in {}", listed(changes)))
                     .means("the next restart loads the files, even if it is not planned")
                     .remedy(format!("if the files are right, {step}; otherwise correct them")),

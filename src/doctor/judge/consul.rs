@@ -1,6 +1,6 @@
 //! The servers in the setting `consul`, to which the agent forwards requests for keys, sessions and ACLs.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count};
 
 /// The agent's test of one server.
@@ -21,7 +21,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     if let Some(server) = servers.iter().find(|server| server.refuses_token) {
         report.add(
-            DoctorFinding::new("consul_token_unknown", Severity::Critical, "consul_token_file")
+            DoctorFinding::new(FindingName::ConsulTokenUnknown, Severity::Critical, "consul_token_file")
                 .seen(format!("{} responds to this token with \"ACL not found\"", server.url))
                 .means("requests for keys, sessions and ACLs fail unless the caller sends a token of its own")
                 .remedy("put the secret of an existing token into the file, and run `shoal reload`"),
@@ -41,7 +41,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         (Severity::Warning, which, "requests for keys, sessions and ACLs depend on the remaining servers")
     };
     report.add(
-        DoctorFinding::new("consul_unreachable", severity, "Consul")
+        DoctorFinding::new(FindingName::ConsulUnreachable, severity, "Consul")
             .seen(format!("{which} in the setting consul can be reached: {}", problems.join("; ")))
             .means(means)
             .remedy(

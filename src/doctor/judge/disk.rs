@@ -1,6 +1,6 @@
 //! Whether the agent can save registrations.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, show_bytes, show_span};
 use crate::os::shell_word;
 
@@ -23,7 +23,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     };
     if let Some(ms) = disk.hangs_ms {
         report.add(
-            DoctorFinding::new("disk_hangs", Severity::Critical, &disk.path)
+            DoctorFinding::new(FindingName::DiskHangs, Severity::Critical, &disk.path)
                 .seen(format!("the disk of {} has not answered for {}", disk.path, show_span(ms)))
                 .means("registrations are refused; deregistrations and maintenance take effect, but are not saved")
                 .remedy("look for the volume in `dmesg`; `shoal maintenance on` takes this host out of use. Do not restart the agent"),
@@ -31,7 +31,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     }
     if let Some(error) = &disk.error {
         report.add(
-            DoctorFinding::new("data_dir_unwritable", Severity::Critical, &disk.path)
+            DoctorFinding::new(FindingName::DataDirUnwritable, Severity::Critical, &disk.path)
                 .seen(format!("{}: {error}", disk.path))
                 .means("the agent refuses changes of registrations, and a restart returns to the last saved state")
                 .remedy(format!(
@@ -46,7 +46,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         let files = disk.free_files.map_or(String::new(), |files| format!(" and {files} files"));
         let severity = if free < FREE_CRITICAL { Severity::Critical } else { Severity::Warning };
         report.add(
-            DoctorFinding::new("disk_full", severity, &disk.path)
+            DoctorFinding::new(FindingName::DiskFull, severity, &disk.path)
                 .seen(format!("{}{files} free at {}", show_bytes(free), disk.path))
                 .means("when the disk is full, the agent refuses registrations")
                 .remedy(format!(
@@ -57,7 +57,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     }
     if disk.writes_failed > 0 {
         report.add(
-            DoctorFinding::new("state_not_saved", Severity::Warning, &disk.path)
+            DoctorFinding::new(FindingName::StateNotSaved, Severity::Warning, &disk.path)
                 .seen(format!("{} writes of the state failed since the agent started", disk.writes_failed))
                 .means("the agent refused the registrations of these writes; the log has the reasons")
                 .remedy(
@@ -82,7 +82,10 @@ mod tests {
     #[test]
     fn finds_problems_that_prevent_saving() {
         let denied = found(judge, disk(|d| d.error = Some("Read-only file system".to_owned())));
-        assert_eq!((denied[0].name, denied[0].severity), ("data_dir_unwritable", Severity::Critical));
+        assert_eq!(
+            (denied[0].name.as_str(), denied[0].severity),
+            ("data_dir_unwritable", Severity::Critical)
+        );
         assert!(denied[0].remedy.contains("/var/lib/shoal"));
         assert_eq!(found(judge, disk(|d| d.free = Some(10 << 20)))[0].severity, Severity::Warning);
         assert_eq!(found(judge, disk(|d| d.free = Some(1_000)))[0].severity, Severity::Critical);

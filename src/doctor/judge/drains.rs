@@ -1,6 +1,6 @@
 //! Remote drains, which never expire and are easy to forget.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::Facts;
 use crate::model::is_version_before;
 use crate::model::remote_drains::OBEYED_SINCE;
@@ -9,10 +9,17 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     for drain in &facts.drains {
         let target = facts.members.iter().find(|member| member.name.eq_ignore_ascii_case(&drain.node));
         let (severity, means) = match target {
-            Some(member) if member.status.is_live() && is_version_before(&member.version, OBEYED_SINCE) => (
-                Severity::Warning,
-                "its agent is older than 0.5.0, so that agent and all other old ones still return it",
-            ),
+            // The member list has this agent's former version for a few seconds after an upgrade.
+            Some(member)
+                if member.status.is_live()
+                    && member.name != facts.examination.node
+                    && is_version_before(&member.version, OBEYED_SINCE) =>
+            {
+                (
+                    Severity::Warning,
+                    "its agent is older than 0.5.0, so that agent and all other old ones still return it",
+                )
+            }
             Some(_) => (Severity::Note, "lookups exclude it, also after a reboot or a reinstallation"),
             None => (
                 Severity::Note,
@@ -20,7 +27,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             ),
         };
         report.add(
-            DoctorFinding::new("remote_drain", severity, drain.subject())
+            DoctorFinding::new(FindingName::RemoteDrain, severity, drain.subject())
                 .seen(drain.origin())
                 .means(means)
                 .remedy(format!("once the host is repaired or replaced, run `{}`", drain.off_command())),

@@ -3,7 +3,7 @@
 //! Where hosts come and go, hundreds vanish without leaving. They look like hosts in an outage, except that they did not
 //! live long. The dashboard folds the same members (`ui/store.js`).
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count, listed, show_span};
 use crate::client::Member;
 use crate::model::MemberStatus;
@@ -67,7 +67,7 @@ pub(super) fn judge(facts: &Facts, is_explained: impl Fn(&Member) -> bool, repor
     let examined: Vec<&&Member> = pressing.iter().filter(was_examined).collect();
     if pressing.len() > SINGLE_MAX && (examined.is_empty() || !examined.iter().all(|it| is_explained(it))) {
         report.add(
-            DoctorFinding::new("members_failed", Severity::Warning, count(pressing.len(), "member"))
+            DoctorFinding::new(FindingName::MembersFailed, Severity::Warning, count(pressing.len(), "member"))
                 .seen(seen(&pressing))
                 .means("their hosts are down or were terminated, or the network or a firewall separates them \
                     from this host")
@@ -80,7 +80,7 @@ pub(super) fn judge(facts: &Facts, is_explained: impl Fn(&Member) -> bool, repor
     }
     if !gone.is_empty() {
         report.add(
-            DoctorFinding::new("members_gone", Severity::Note, count(gone.len(), "member"))
+            DoctorFinding::new(FindingName::MembersGone, Severity::Note, count(gone.len(), "member"))
                 .seen(seen(&gone))
                 .means("each had run for less than a day, so they were probably terminated; lookups do not return their instances")
                 .remedy("nothing, unless they should be running (`shoal members` lists them); `reap_after` sets when they are forgotten"),

@@ -1,6 +1,6 @@
 //! Whether the configured and remembered join addresses work.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, listed, sending, show_span};
 use crate::model::{JoinFacts, JoinProgramFacts, MemberStatus};
 use crate::os::shell_word;
@@ -32,15 +32,19 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     };
     if !unresolved.is_empty() {
         report.add(
-            DoctorFinding::new("join_unresolved", severity, names(&unresolved, |join| join.name.clone()))
-                .seen(names(&unresolved, |join| format!("{}: {}", join.name, join.seen)))
-                .means(format!("the agent cannot contact this address; {means}"))
-                .remedy(name_remedy(&unresolved[0].name)),
+            DoctorFinding::new(
+                FindingName::JoinUnresolved,
+                severity,
+                names(&unresolved, |join| join.name.clone()),
+            )
+            .seen(names(&unresolved, |join| format!("{}: {}", join.name, join.seen)))
+            .means(format!("the agent cannot contact this address; {means}"))
+            .remedy(name_remedy(&unresolved[0].name)),
         );
     }
     if let Some(former) = e.moved_from.as_ref().filter(|_| !silent.is_empty()) {
         report.add(
-            DoctorFinding::new("cluster_changed", severity, &e.node)
+            DoctorFinding::new(FindingName::ClusterChanged, severity, &e.node)
                 .seen(format!("this host's cluster was {former:?} before the last start and is {:?} now; {}", e.cluster, by_reason(&silent)))
                 .means("the agent probably goes on calling members of its former cluster, which ignore it")
                 .remedy(format!(
@@ -50,7 +54,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         );
     } else if !silent.is_empty() {
         report.add(
-            DoctorFinding::new("join_unanswered", severity, names(&silent, |join| join.name.clone()))
+            DoctorFinding::new(FindingName::JoinUnanswered, severity, names(&silent, |join| join.name.clone()))
                 .seen(by_reason(&silent))
                 .means(if is_out_of_reach(silent[0], &e.bound) {
                     means.to_owned()
@@ -134,7 +138,7 @@ fn program_failed(facts: &JoinProgramFacts, is_alone: bool) -> Option<DoctorFind
     let remedy = "run the command as the agent's user, with the agent's environment (docs/autoscaling.md); `shoal reload` makes \
                   the agent run it again, and a change of `join` needs a restart";
     Some(
-        DoctorFinding::new("join_program_failed", severity, &facts.program)
+        DoctorFinding::new(FindingName::JoinProgramFailed, severity, &facts.program)
             .seen(seen)
             .means(means)
             .remedy(remedy),
@@ -185,7 +189,7 @@ fn alone(bound: &str) -> DoctorFinding {
             "run `shoal join ADDRESS` with the address of another agent, or run it on the other host with this address",
         )
     };
-    DoctorFinding::new("not_joined", Severity::Note, bound)
+    DoctorFinding::new(FindingName::NotJoined, Severity::Note, bound)
         .seen("no other member is in the cluster, and there is no address to join through")
         .means(means)
         .remedy(remedy)
@@ -232,7 +236,7 @@ mod tests {
             joins(facts);
             facts.members.truncate(1);
         });
-        let names: Vec<_> = alone.iter().map(|f| (f.name, f.severity, f.about.as_str())).collect();
+        let names: Vec<_> = alone.iter().map(|f| (f.name.as_str(), f.severity, f.about.as_str())).collect();
         assert_eq!(
             names,
             [
@@ -296,7 +300,7 @@ mod tests {
                 facts.members.truncate(1);
                 facts.examination.bound = bound.to_owned();
             });
-            assert_eq!((alone[0].name, alone[0].severity), ("not_joined", Severity::Note));
+            assert_eq!((alone[0].name.as_str(), alone[0].severity), ("not_joined", Severity::Note));
             assert!(alone[0].remedy.contains(to_do), "{}", alone[0].remedy);
         }
     }

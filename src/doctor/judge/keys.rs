@@ -1,6 +1,6 @@
 //! Whether gossip is encrypted, and whether all members have the same keys.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count, listed};
 use crate::model::MIGRATION_MS_MAX;
 use crate::os::shell_word;
@@ -26,7 +26,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
              former_plaintext and former_until, and restart the agents one by one (docs/transitions.md)"
         };
         report.add(
-            DoctorFinding::new("gossip_in_plain", Severity::Warning, &e.node)
+            DoctorFinding::new(FindingName::GossipInPlain, Severity::Warning, &e.node)
                 .seen(format!("gossip at {} is not encrypted", e.bound))
                 .means("anyone on the network can read the table and forge members and services")
                 .remedy(remedy),
@@ -37,7 +37,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     if let Some(disk) = e.disk.as_ref().filter(|disk| !disk.keys_unsaved.is_empty()) {
         let keys = disk.keys_unsaved.join(", ");
         report.add(
-            DoctorFinding::new("key_not_saved", Severity::Critical, &e.node)
+            DoctorFinding::new(FindingName::KeyNotSaved, Severity::Critical, &e.node)
                 .seen(format!("this agent has key {keys} only in memory: it could not write the key to {}", disk.path))
                 .means("after a restart, this agent cannot communicate with a cluster that encrypts with this key")
                 .remedy(format!(
@@ -54,7 +54,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             false => (Severity::Warning, "do not make it the primary key yet"),
         };
         report.add(
-            DoctorFinding::new("key_missing", severity, missing.clone())
+            DoctorFinding::new(FindingName::KeyMissing, severity, missing.clone())
+                .of_nodes(&key.missing)
                 .seen(format!("key {} is on {} of {} live members", key.id, key.have, key.alive))
                 .means(format!("a rotation has just started, or did not reach {missing}: {then}"))
                 .remedy(format!(
@@ -65,7 +66,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     }
     if !facts.locked_out.is_empty() && !facts.keys.is_empty() && facts.key_report.migration.is_none() {
         report.add(
-            DoctorFinding::new("locked_out", Severity::Warning, listed(&facts.locked_out))
+            DoctorFinding::new(FindingName::LockedOut, Severity::Warning, listed(&facts.locked_out))
                 .seen("when these members failed, they had none of the keys that this agent accepts now")
                 .means("they have missed a rotation, and cannot return by themselves")
                 .remedy(
@@ -78,7 +79,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         facts.keys.iter().filter(|k| !k.primary && k.used > 0).map(|k| k.id.as_str()).collect();
     if !mixed.is_empty() && !is_migrating {
         report.add(
-            DoctorFinding::new("keys_mixed", Severity::Note, mixed.join(", "))
+            DoctorFinding::new(FindingName::KeysMixed, Severity::Note, mixed.join(", "))
                 .seen(format!("some members still encrypt with {}", mixed.join(", ")))
                 .means("a rotation is in progress; all members accept all keys of the keyring")
                 .remedy("`shoal keyring list` shows how many; remove an old key when no member uses it"),
@@ -119,7 +120,7 @@ fn judge_migration(facts: &Facts, report: &mut DoctorReport) -> bool {
             "restart all agents with the new configuration before that time (docs/transitions.md); `shoal migration` lists them"
         };
         report.add(
-            DoctorFinding::new("transition_open", Severity::Warning, &e.node)
+            DoctorFinding::new(FindingName::TransitionOpen, Severity::Warning, &e.node)
                 .seen(seen)
                 .means("until the deadline, the former name or key is enough to be a member; afterwards hosts that have not changed are cut off")
                 .remedy(remedy),
@@ -127,7 +128,7 @@ fn judge_migration(facts: &Facts, report: &mut DoctorReport) -> bool {
     } else if let Some(migration) = migration {
         let severity = if migration.unchanged().is_empty() { Severity::Note } else { Severity::Warning };
         report.add(
-            DoctorFinding::new("deadline_passed", severity, &e.node)
+            DoctorFinding::new(FindingName::DeadlinePassed, severity, &e.node)
                 .seen(seen)
                 .means("former_until has passed, so hosts that have not changed are cut off")
                 .remedy(
@@ -140,7 +141,7 @@ fn judge_migration(facts: &Facts, report: &mut DoctorReport) -> bool {
         .is_some_and(|it| it.is_open && it.until_unix_ms > facts.unix_ms.saturating_add(MIGRATION_MS_MAX))
     {
         report.add(
-            DoctorFinding::new("deadline_far", Severity::Warning, &e.node)
+            DoctorFinding::new(FindingName::DeadlineFar, Severity::Warning, &e.node)
                 .seen("former_until is more than 30 days away")
                 .means("the former name or key stays valid until then, even if the key has leaked")
                 .remedy("set former_until to the time by which all hosts will have changed, and restart the agents that have it"),
@@ -154,15 +155,15 @@ fn judge_start(facts: &Facts, report: &mut DoctorReport) {
     for warning in &facts.key_report.warnings {
         let (node, severity) = (&facts.examination.node, Severity::Warning);
         let finding = match warning.name.as_str() {
-            "key_file_unused" => DoctorFinding::new("key_file_unused", severity, node)
+            "key_file_unused" => DoctorFinding::new(FindingName::KeyFileUnused, severity, node)
                 .means("this host is still in the cluster that it belonged to before, and the key has not been replaced"),
-            "keyring_without_file" => DoctorFinding::new("keyring_without_file", severity, node)
+            "keyring_without_file" => DoctorFinding::new(FindingName::KeyringWithoutFile, severity, node)
                 .means("this agent cannot communicate with hosts that do not encrypt"),
-            "key_leaked" => DoctorFinding::new("key_leaked", severity, node)
+            "key_leaked" => DoctorFinding::new(FindingName::KeyLeaked, severity, node)
                 .means("this agent cannot communicate with hosts that have only that key"),
-            "key_exposed" => DoctorFinding::new("key_exposed", Severity::Critical, node)
+            "key_exposed" => DoctorFinding::new(FindingName::KeyExposed, Severity::Critical, node)
                 .means("the replacement may not lock anybody out"),
-            "former_mismatch" => DoctorFinding::new("former_mismatch", Severity::Critical, node)
+            "former_mismatch" => DoctorFinding::new(FindingName::FormerMismatch, Severity::Critical, node)
                 .means("the migration may not replace what it should, or may cut this host off from its cluster"),
             _ => continue,
         };
@@ -194,16 +195,16 @@ mod tests {
     #[test]
     fn names_members_without_a_key() {
         let primary = found(judge, |facts| facts.keys = vec![key(2, 2, true)]);
-        assert_eq!((primary[0].name, primary[0].severity), ("key_missing", Severity::Critical));
+        assert_eq!((primary[0].name.as_str(), primary[0].severity), ("key_missing", Severity::Critical));
         assert!(primary[0].remedy.contains("`shoal doctor` on n3") && !primary[0].remedy.contains("install"));
         let unsaved = found(judge, |facts| {
             facts.examination.disk.as_mut().expect("has one").keys_unsaved = vec!["0a0b0c0d".to_owned()];
         });
-        assert_eq!((unsaved[0].name, unsaved[0].severity), ("key_not_saved", Severity::Critical));
+        assert_eq!((unsaved[0].name.as_str(), unsaved[0].severity), ("key_not_saved", Severity::Critical));
         assert!(unsaved[0].seen.contains("0a0b0c0d") && unsaved[0].remedy.contains("df -h /var/lib/shoal"));
         let next = found(judge, |facts| facts.keys = vec![key(3, 3, true), key(2, 0, false)]);
         assert_eq!(next[0].severity, Severity::Warning);
         let rotating = found(judge, |facts| facts.keys = vec![key(3, 2, true), key(3, 1, false)]);
-        assert_eq!((rotating[0].name, rotating[0].severity), ("keys_mixed", Severity::Note));
+        assert_eq!((rotating[0].name.as_str(), rotating[0].severity), ("keys_mixed", Severity::Note));
     }
 }

@@ -1,6 +1,6 @@
 //! Links with other clusters.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count, listed, show_span};
 use crate::model::{ClusterLink, LinkCounts, MemberStatus};
 
@@ -14,7 +14,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             Some(here) if here.speaks => report.add(explain(facts, link, here)),
             // The speakers know more.
             _ => report.add(
-                DoctorFinding::new("cluster_silent", Severity::Warning, &link.cluster)
+                DoctorFinding::new(FindingName::ClusterSilent, Severity::Warning, &link.cluster)
                     .seen(silence(facts, link))
                     .means(match link.silent_since_unix_ms {
                         Some(_) if link.is_stale => {
@@ -75,7 +75,8 @@ fn explain(facts: &Facts, link: &ClusterLink, here: &LinkCounts) -> DoctorFindin
     // A link that has worked before has no unanswered join addresses.
     let is_asked = |address: &String| here.unanswered.is_empty() || here.unanswered.contains(address);
     let has_other_name = strangers.iter().find(|it| it.why == "other_cluster" && is_asked(&it.address));
-    let finding = DoctorFinding::new("link_down", Severity::Warning, cluster).seen(silence(facts, link));
+    let finding =
+        DoctorFinding::new(FindingName::LinkDown, Severity::Warning, cluster).seen(silence(facts, link));
     if dropped("unknown_key") || dropped("forged") || dropped("unsealed") {
         return finding
             .means("its datagrams arrive, but this host cannot decrypt them: the two clusters have different keys for this link")

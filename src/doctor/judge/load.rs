@@ -1,6 +1,6 @@
 //! Whether the agent gets enough CPU time and file descriptors.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, show_span, times};
 
 /// Stalls are a warning from this total number on, if there are also at least [`STALLS_AN_HOUR`] per hour.
@@ -22,7 +22,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let late = facts.network.late_timers_percent;
     if late > LATE_TIMERS_PERCENT {
         report.add(
-            DoctorFinding::new("cpu_shortage", Severity::Warning, &e.node)
+            DoctorFinding::new(FindingName::CpuShortage, Severity::Warning, &e.node)
                 .seen(format!("{late} % of the agent's recent timers fired more than 25 ms late; {load}"))
                 .means(
                     "the agent keeps waiting for CPU time: lookups are slow, and it takes longer to relay changes \
@@ -40,7 +40,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         let severity =
             if often || p.stall_longest_ms >= STALL_LONG_MS { Severity::Warning } else { Severity::Note };
         report.add(
-            DoctorFinding::new("stalls", severity, &e.node)
+            DoctorFinding::new(FindingName::Stalls, severity, &e.node)
                 .seen(format!(
                     "{} in {}, the agent ran later than planned, at most {} late; {load}",
                     times(p.stalls),
@@ -60,7 +60,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     // Only answered probes restore it, and without a member it has no effect.
     if p.local_health > 0 && !facts.is_alone() {
         report.add(
-            DoctorFinding::new("local_health", Severity::Warning, &e.node)
+            DoctorFinding::new(FindingName::LocalHealth, Severity::Warning, &e.node)
                 .seen(format!("the agent distrusts its own probes (local health {} of 2); {load}", p.local_health))
                 .means(
                     "its probes were not answered recently, or other members suspected it: it now waits longer before \
@@ -73,7 +73,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         && files.saturating_mul(10) >= max.saturating_mul(8)
     {
         report.add(
-            DoctorFinding::new("file_descriptors", Severity::Warning, &e.node)
+            DoctorFinding::new(FindingName::FileDescriptors, Severity::Warning, &e.node)
                 .seen(format!("{files} of {max} file descriptors are in use"))
                 .means("at the limit, the agent cannot accept connections from clients")
                 .remedy("set LimitNOFILE=65536 in the unit (`systemctl edit shoal`), or reduce the number of waiting clients"),

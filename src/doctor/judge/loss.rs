@@ -1,6 +1,6 @@
 //! Whether datagrams get lost at random, and whether that explains why all of some kind were lost.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count};
 use crate::model::PathSample;
 
@@ -66,7 +66,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let all = RoundTrips::of(answering.iter().copied());
     if all.lost >= LOST_MIN {
         let own = &facts.examination.node;
-        let (about, trips, place) = if is_at_this_host(answering.len(), lossy.len()) {
+        let is_here = is_at_this_host(answering.len(), lossy.len());
+        let (about, trips, place) = if is_here {
             let place = format!(
                 "the paths to {} of {} lose datagrams, so the cause is probably at this host",
                 lossy.len(),
@@ -89,7 +90,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         let (rate, severity) =
             (trips.rate(), if trips.rate() < SEVERE { Severity::Warning } else { Severity::Critical });
         report.add(
-            DoctorFinding::new("packet_loss", severity, about)
+            DoctorFinding::new(FindingName::PacketLoss, severity, about)
+                .of_nodes(is_here.then_some(own))
                 .seen(format!(
                     "{} of {} round trips were lost ({:.0} %); if both directions are equally lossy, each \
                      loses {:.1} % of its datagrams",
@@ -147,7 +149,7 @@ mod tests {
             found(all, |facts| (4..).zip(answered).for_each(|(n, it)| add(facts, n, it)))
         };
         let [here] = &with([[15, 15], [16, 15], [15, 16]])[..] else { panic!("one finding") };
-        assert_eq!((here.name, here.about.as_str()), ("packet_loss", "n1"));
+        assert_eq!((here.name.as_str(), here.about.as_str()), ("packet_loss", "n1"));
         assert!(here.seen.contains("52 of 144") && here.seen.contains("20.1 %"), "{}", here.seen);
         assert_eq!(with([[24, 24], [16, 15], [24, 24]])[0].about, "n1 <-> n5");
         assert_eq!(with([[24, 23], [24, 24], [24, 24]]), []);

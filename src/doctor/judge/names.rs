@@ -1,6 +1,6 @@
 //! Node names and identifiers that two nodes use.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, show_span, times};
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     if let Some(holder) = &facts.examination.name_held_by {
         let node = &facts.examination.node;
         report.add(
-            DoctorFinding::new("name_lost", Severity::Critical, node)
+            DoctorFinding::new(FindingName::NameLost, Severity::Critical, node)
                 .seen(format!("another live node, at {holder}, has the name {node:?}"))
                 .means("this agent serves only its own host: other hosts do not see the services of this host")
                 .remedy(format!(
@@ -33,7 +33,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             continue;
         };
         report.add(
-            DoctorFinding::new("name_taken", Severity::Warning, &name)
+            DoctorFinding::new(FindingName::NameTaken, Severity::Warning, &name)
+                .of_nodes([&name])
                 .seen(format!(
                     "a node at {} requested the name {name:?}, which the node at {} has; requested {}, the last time {} ago",
                     rival.address,
@@ -51,7 +52,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     }
     for (id, names) in by_id.into_iter().filter(|(_, names)| names.len() > 1) {
         report.add(
-            DoctorFinding::new("identifier_clash", Severity::Warning, names.join(", "))
+            DoctorFinding::new(FindingName::IdentifierClash, Severity::Warning, names.join(", "))
+                .of_nodes(names.iter().copied())
                 .seen(format!("{} have the node identifier {id}", names.join(" and ")))
                 .means("a data directory was copied from one host to another: tools that use the identifiers confuse the nodes")
                 .remedy(
@@ -99,13 +101,13 @@ mod tests {
     fn names_the_node_that_took_the_name() {
         let lost =
             &found(judge, |facts| facts.examination.name_held_by = Some("10.0.0.9:7946".to_owned()))[0];
-        assert_eq!((lost.name, lost.severity), ("name_lost", Severity::Critical));
+        assert_eq!((lost.name.as_str(), lost.severity), ("name_lost", Severity::Critical));
         assert!(lost.seen.contains("10.0.0.9:7946") && lost.remedy.contains("--node"), "{lost:?}");
     }
 
     #[test]
     fn finds_copied_data_directories_by_their_identifiers() {
         let clash = found(judge, |facts| facts.members[2].id = "id-2".to_owned());
-        assert_eq!((clash[0].name, clash[0].about.as_str()), ("identifier_clash", "n2, n3"));
+        assert_eq!((clash[0].name.as_str(), clash[0].about.as_str()), ("identifier_clash", "n2, n3"));
     }
 }

@@ -1,6 +1,6 @@
 //! The pools that clients share, such as connections.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, metric, times};
 
 /// The metrics of one pool.
@@ -41,7 +41,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         // The room that is reserved for the socket stays free.
         let severity = if *used >= limit - limit / 8 { Severity::Warning } else { Severity::Note };
         report.add(
-            DoctorFinding::new("pool_full", severity, name)
+            DoctorFinding::new(FindingName::PoolFull, severity, name)
                 .seen(format!(
                     "{name} has refused or evicted a client {}, and {used} of {limit} are in use",
                     times(*refusals)

@@ -1,6 +1,6 @@
 //! Instances that may not use their protected name.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, listed};
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         } else {
             (Severity::Note, "lookups on this host will not return it once the rule is enforced")
         };
-        report.add(DoctorFinding::new("instance_hidden", severity, listed(subjects)).seen(why).means(means).remedy(
+        report.add(DoctorFinding::new(FindingName::InstanceHidden, severity, listed(subjects)).seen(why).means(means).remedy(
             "compare `shoal protect status` here and there; if that host should not provide the service, find out who \
              registered it",
         ));

@@ -1,6 +1,6 @@
 //! Whether this host and other members can reach each other.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count, failures, listed, loss, sending, show_ms, show_span, split_address};
 use crate::client::Member;
 use crate::model::{LinkFacts, MemberStatus};
@@ -20,7 +20,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let is_self_inflicted = !e.links.is_empty() && e.links.iter().all(is_refused);
     if expected > 0 && !is_self_inflicted && e.since_heard_ms.is_none_or(|ms| ms > SILENCE_MS) {
         report.add(
-            DoctorFinding::new("isolated", Severity::Critical, &e.node)
+            DoctorFinding::new(FindingName::Isolated, Severity::Critical, &e.node)
                 .seen(format!("no datagrams from {}: {last}", count(expected, "other member")))
                 .means("this host is isolated: its answers are outdated, and other members mark it as failed")
                 .remedy(format!(
@@ -55,7 +55,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let flapping: Vec<&str> = facts.members.iter().filter(|m| m.flapping).map(|m| m.name.as_str()).collect();
     if !flapping.is_empty() && segment.is_empty() {
         report.add(
-            DoctorFinding::new("member_flapping", Severity::Warning, listed(&flapping))
+            DoctorFinding::new(FindingName::MemberFlapping, Severity::Warning, listed(&flapping))
+                .of_nodes(flapping.iter().copied())
                 .seen(format!("{} failed and returned several times", count(flapping.len(), "member")))
                 .means("lookups return their instances only if too few other instances are usable; if most members are affected, the cause is this host's own link")
                 .remedy("check the cables, switch ports and load of those hosts: `ip -s link`, `shoal info`"),
@@ -109,7 +110,7 @@ fn segments(facts: &Facts, blocked: &[&LinkFacts]) -> DoctorFinding {
     let names = listed(blocked.iter().map(|link| &link.node));
     let reached = facts.examination.links.iter().filter(|link| link.small.rtt_us.is_some());
     let port = split_address(&blocked[0].address).1;
-    DoctorFinding::new("segments", Severity::Critical, format!("{} -> {names}", facts.examination.node))
+    DoctorFinding::new(FindingName::Segments, Severity::Critical, format!("{} -> {names}", facts.examination.node))
         .seen(format!(
             "this host's datagrams do not arrive at {}, although other members reach them; it does reach {}",
             listed(blocked.iter().map(|link| format!("{} ({})", link.node, link.address))),
@@ -123,7 +124,7 @@ fn segments(facts: &Facts, blocked: &[&LinkFacts]) -> DoctorFinding {
 }
 
 fn failed(node: &str, seen: String) -> DoctorFinding {
-    DoctorFinding::new("member_failed", Severity::Warning, node)
+    DoctorFinding::new(FindingName::MemberFailed, Severity::Warning, node)
         .seen(seen)
         .means("its agent or its host is down, or a firewall or the network separates it from all members")
         .remedy(format!(
@@ -152,23 +153,23 @@ fn unanswered(facts: &Facts, link: &LinkFacts) -> DoctorFinding {
         )
     };
     match (link.small.arrived, link.status.as_str()) {
-        (Some(false), _) => DoctorFinding::new("link_broken_there", Severity::Critical, format!("{own} -> {}", link.node))
+        (Some(false), _) => DoctorFinding::new(FindingName::LinkBrokenThere, Severity::Critical, format!("{own} -> {}", link.node))
             .seen(format!("{silence}; it reports through other members that none arrived"))
             .means(format!("datagrams from this host to {} are lost: the link works in one direction at most", link.node))
             .remedy(format!("on {}, allow incoming UDP: {}", link.node, allow(own_ip, port))),
-        (Some(true), _) => DoctorFinding::new("link_broken_back", Severity::Critical, format!("{} -> {own}", link.node))
+        (Some(true), _) => DoctorFinding::new(FindingName::LinkBrokenBack, Severity::Critical, format!("{} -> {own}", link.node))
             .seen(format!("{silence}; it reports through other members that they arrived"))
             .means(format!("datagrams from {} to this host are lost: the link works in one direction only", link.node))
             .remedy(format!("on this host, allow incoming UDP: {}", allow(ip, own_port))),
         (None, "failed") if facts.running_at(&link.address).iter().any(|name| *name != link.node) => {
-            DoctorFinding::new("member_failed", Severity::Warning, &link.node)
+            DoctorFinding::new(FindingName::MemberFailed, Severity::Warning, &link.node)
                 .seen(format!("{silence}; {} has that address now", facts.running_at(&link.address).join(", ")))
                 .means("its host was replaced or renamed, or two hosts have one address")
                 .remedy(format!("if it still runs, give it another address; otherwise run `shoal force-leave {}`", shell_word(&link.node)))
         }
         (None, "failed") if has_other_live_members => failed(&link.node, format!("{silence}, and other members cannot reach it either")),
         (None, "failed") => failed(&link.node, silence),
-        (None, status) => DoctorFinding::new("member_silent", Severity::Warning, &link.node)
+        (None, status) => DoctorFinding::new(FindingName::MemberSilent, Severity::Warning, &link.node)
             .seen(format!("{silence}; its status is {status}, and other members do not know whether the datagrams arrived"))
             .means("it may have just failed, or be suspended, or run a version that does not support this examination")
             .remedy(format!("try again in ten seconds: `shoal doctor --node {}`", shell_word(&link.node))),
@@ -192,20 +193,20 @@ mod tests {
     #[test]
     fn names_the_broken_direction_and_the_firewall_rule() {
         let there = &found(judge, silent(Some(false), "alive"))[0];
-        assert_eq!((there.name, there.about.as_str()), ("link_broken_there", "n1 -> n2"));
+        assert_eq!((there.name.as_str(), there.about.as_str()), ("link_broken_there", "n1 -> n2"));
         assert!(
             there.remedy.starts_with("on n2, allow incoming UDP")
                 && there.remedy.contains("saddr 10.0.0.1 udp dport 7946")
         );
         let back = &found(judge, silent(Some(true), "failed"))[0];
-        assert_eq!((back.name, back.about.as_str()), ("link_broken_back", "n2 -> n1"));
+        assert_eq!((back.name.as_str(), back.about.as_str()), ("link_broken_back", "n2 -> n1"));
         assert!(back.remedy.contains("saddr 10.0.0.2"), "{}", back.remedy);
     }
 
     #[test]
     fn distinguishes_failed_from_silent_members() {
         let failed = &found(judge, silent(None, "failed"))[0];
-        assert_eq!((failed.name, failed.severity), ("member_failed", Severity::Warning));
+        assert_eq!((failed.name.as_str(), failed.severity), ("member_failed", Severity::Warning));
         assert!(failed.remedy.contains("shoal force-leave n2"));
         assert!(failed.seen.contains("other members cannot reach it"), "{}", failed.seen);
         let of_two = &found(judge, |facts| {
@@ -227,7 +228,7 @@ mod tests {
             facts.members[4].flapping = true;
         });
         let [one] = &found[..] else { panic!("{found:#?}") };
-        assert_eq!((one.name, one.about.as_str()), ("segments", "n1 -> n4, n5, n6"));
+        assert_eq!((one.name.as_str(), one.about.as_str()), ("segments", "n1 -> n4, n5, n6"));
         assert!(
             one.seen.ends_with("it does reach n2, n3") && one.remedy.ends_with("docs/segments.md"),
             "{one:?}"
@@ -237,7 +238,7 @@ mod tests {
     #[test]
     fn names_flapping_members() {
         let flapping = &found(judge, |facts| facts.members[1].flapping = true)[0];
-        assert_eq!((flapping.name, flapping.about.as_str()), ("member_flapping", "n2"));
+        assert_eq!((flapping.name.as_str(), flapping.about.as_str()), ("member_flapping", "n2"));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Records of other members that are missing from this agent's answers.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count};
 
 pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
@@ -9,7 +9,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         let node = &record.node;
         if record.hidden > 0 {
             report.add(
-                DoctorFinding::new("records_hidden", Severity::Warning, node)
+                DoctorFinding::new(FindingName::RecordsHidden, Severity::Warning, node)
                     .seen(format!("{} of {node} cannot be shown by this agent", count(record.hidden, "record")))
                     .means(
                         "a newer version wrote them, or they contain invalid text, such as an invalid address: this \
@@ -28,7 +28,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 _ => "invalid",
             };
             report.add(
-                DoctorFinding::new("records_refused", Severity::Warning, node)
+                DoctorFinding::new(FindingName::RecordsRefused, Severity::Warning, node)
                     .seen(format!("this agent refused records of {node}: {limit}"))
                     .means("services or checks of that node are missing on this host only")
                     .remedy(
@@ -52,7 +52,10 @@ mod tests {
             let refused = Some("record_oversize".to_owned());
             facts.examination.records = vec![RecordFacts { node: "n2".to_owned(), hidden: 2, refused }];
         });
-        assert_eq!(found.iter().map(|f| f.name).collect::<Vec<_>>(), ["records_hidden", "records_refused"]);
+        assert_eq!(
+            found.iter().map(|f| f.name.as_str()).collect::<Vec<_>>(),
+            ["records_hidden", "records_refused"]
+        );
         assert!(found.iter().all(|f| f.about == "n2" && f.severity == Severity::Warning));
         assert!(found[0].seen.starts_with("2 records of n2"), "{}", found[0].seen);
         assert!(found[1].seen.ends_with("larger than max_record_bytes of this agent"), "{}", found[1].seen);

@@ -1,6 +1,6 @@
 //! Requests that the agent has refused or does not support. Their senders often carry on without telling anybody.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count, show_span, times};
 
 /// An older refusal is only a note, so that the warning ends soon after its cause.
@@ -55,7 +55,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         facts.refusals.iter().partition(|entry| entry.kind == "unsupported");
     for (finding, mut entries) in [
         (
-            DoctorFinding::new("requests_unsupported", Severity::Note, "")
+            DoctorFinding::new(FindingName::RequestsUnsupported, Severity::Note, "")
                 .means("a program that needs keys, sessions or another missing feature of Consul may run without it unnoticed")
                 .remedy(
                     "to forward keys, sessions and ACLs, name Consul's servers in the setting consul; otherwise point the \
@@ -64,7 +64,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             unsupported,
         ),
         (
-            DoctorFinding::new("requests_refused", Severity::Note, "")
+            DoctorFinding::new(FindingName::RequestsRefused, Severity::Note, "")
                 .means("a service may be missing from the catalog, or a caller may have no addresses or outdated ones")
                 .remedy("correct what the reason names: the request, its token, an access rule or a limit"),
             refused,
@@ -106,7 +106,7 @@ mod tests {
         let refusals = vec![refusal(kind, method, count)];
         let mut report = DoctorReport::default();
         judge(&Facts { refusals, unix_ms: age_ms, ..Facts::default() }, &mut report);
-        report.findings.iter().map(|finding| (finding.name, finding.severity)).collect()
+        report.findings.iter().map(|finding| (finding.name.as_str(), finding.severity)).collect()
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `shoal pods` and `shoal containers` on all hosts of the cluster.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count, listed};
 use crate::model::{RegistrarKind, RegistrarTrouble};
 
@@ -40,7 +40,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 ),
             };
             report.add(
-                DoctorFinding::new("registrar_down", Severity::Warning, listed(nodes))
+                DoctorFinding::new(FindingName::RegistrarDown, Severity::Warning, listed(nodes))
                     .seen(seen)
                     .means(means)
                     .remedy(remedy),

@@ -1,6 +1,6 @@
 //! Whether applications on this host can resolve the agent's names, and all others.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::super::resolver::{FOREIGN_NAME, GLOBAL_DROP_IN, HostLookup, ResolverFacts};
 use super::Facts;
 
@@ -21,14 +21,14 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             None => "forward the domain from the host's resolver, as docs/dns.md describes".to_owned(),
         };
         report.add(
-            DoctorFinding::new("resolver_not_forwarding", severity, own_name)
+            DoctorFinding::new(FindingName::ResolverNotForwarding, severity, own_name)
                 .seen(format!("the host's resolver does not find this name after a lookup of {FOREIGN_NAME}"))
                 .means("applications on this host cannot find services by name")
                 .remedy(remedy),
         );
     } else if has_drop_in {
         report.add(
-            DoctorFinding::new("resolver_drop_in", Severity::Note, GLOBAL_DROP_IN)
+            DoctorFinding::new(FindingName::ResolverDropIn, Severity::Note, GLOBAL_DROP_IN)
                 .seen("the host has the drop-in that makes the agent a global server of systemd-resolved")
                 .means("another global server can displace the agent, and the drop-in may turn DNSSEC off for all names")
                 .remedy(REPLACE_DROP_IN),
@@ -37,7 +37,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     // A host without any upstream server fails in the same way, so this is only a note.
     if *foreign == HostLookup::Failed && recipe.is_some() {
         report.add(
-            DoctorFinding::new("resolver_without_upstream", Severity::Note, FOREIGN_NAME)
+            DoctorFinding::new(FindingName::ResolverWithoutUpstream, Severity::Note, FOREIGN_NAME)
                 .seen("the host's resolver gets no answer for this name, not even a denial")
                 .means("names outside the agent's domain do not resolve on this host")
                 .remedy("check the upstream servers; with systemd-resolved, move any `FallbackDNS=` servers to `DNS=`"),
@@ -69,7 +69,7 @@ mod tests {
         ] {
             let resolver = ResolverFacts { own_name: "n1.node.consul".to_owned(), own, foreign, recipe };
             let findings = found(judge, |facts| facts.resolver = Some(resolver));
-            let findings: Vec<_> = findings.iter().map(|it| (it.name, it.severity)).collect();
+            let findings: Vec<_> = findings.iter().map(|it| (it.name.as_str(), it.severity)).collect();
             assert_eq!(findings, Vec::from_iter(want), "{own:?} {foreign:?} {recipe:?}");
         }
     }

@@ -1,6 +1,6 @@
 //! Whether this host's own kernel refuses to send to members or join addresses.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, listed, split_address};
 use crate::model::{MemberStatus, RefusedSend};
 
@@ -42,7 +42,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         };
         let addresses = listed(refused.iter().map(|it| it.address.as_str()));
         report.add(
-            DoctorFinding::new("sends_refused", Severity::Critical, &facts.examination.node)
+            DoctorFinding::new(FindingName::SendsRefused, Severity::Critical, &facts.examination.node)
                 .seen(format!("the kernel refuses to send to {addresses}: {}", first.error))
                 .means(format!(
                     "{cause}, so this agent and its peers there mark each other as failed, \

@@ -1,6 +1,6 @@
 //! The health of services, as the agent reports it, and agents that would ignore a single writer.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count, listed, show_span};
 use crate::model::{HealthReport, ServiceHealth, is_version_before};
 use crate::os::shell_word;
@@ -11,43 +11,43 @@ const SINGLE_MAX: usize = 3;
 const SINGLE_WRITER_SINCE: (u32, u32) = (0, 4);
 
 /// The name of the finding, its severity, what it means and what to do.
-type HealthAdvice = (&'static str, Severity, &'static str, &'static str);
+type HealthAdvice = (FindingName, Severity, &'static str, &'static str);
 
 const fn advice(health: ServiceHealth) -> Option<HealthAdvice> {
     Some(match health {
         ServiceHealth::Healthy => return None,
         ServiceHealth::Degraded => (
-            "service_degraded",
+            FindingName::ServiceDegraded,
             Severity::Note,
             "callers still get instances, but not every instance is in order",
             "run `shoal services NAME` to see which instances have a problem",
         ),
         ServiceHealth::Standby => (
-            "service_on_standby",
+            FindingName::ServiceOnStandby,
             Severity::Warning,
             "callers have failed over to a standby",
             "bring a primary back, or give the standby priority 0; `shoal history NAME` shows what happened",
         ),
         ServiceHealth::LastResort => (
-            "service_on_last_resort",
+            FindingName::ServiceOnLastResort,
             Severity::Warning,
             "callers get instances whose agents have failed, and which may be down",
             "start the agents on those hosts; `shoal services NAME` lists them",
         ),
         ServiceHealth::Conflict => (
-            "writer_conflict",
+            FindingName::WriterConflict,
             Severity::Critical,
             "two instances accept writes, as when an old primary has started again, so callers get neither",
             "decide which one has the right data, and stop the other or drain it with `shoal maintenance on` on its host",
         ),
         ServiceHealth::Unavailable => (
-            "service_unavailable",
+            FindingName::ServiceUnavailable,
             Severity::Warning,
             "lookups return nothing",
             "run `shoal services NAME` to see why each instance is excluded",
         ),
         ServiceHealth::Vanished => (
-            "service_vanished",
+            FindingName::ServiceVanished,
             Severity::Warning,
             "lookups return nothing, although nobody has deregistered the service",
             "start the service again; if it is retired, this finding ends after an hour",
@@ -110,7 +110,7 @@ fn older_agents(facts: &Facts, report: &mut DoctorReport) {
         facts.services.iter().filter(|it| it.single_writer).map(|it| &it.service).collect();
     if !older.is_empty() && !services.is_empty() {
         report.add(
-            DoctorFinding::new("single_writer_ignored", Severity::Warning, listed(services))
+            DoctorFinding::new(FindingName::SingleWriterIgnored, Severity::Warning, listed(services))
                 .seen(format!("agents older than 0.4.0 run on {}", listed(older)))
                 .means("those agents ignore `single_writer`, so callers on their hosts can get two writers")
                 .remedy("upgrade those agents"),

@@ -1,6 +1,6 @@
 //! Whether datagrams of the maximum size arrive.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count};
 
 pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
@@ -12,11 +12,17 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         .filter(|link| link.large.rtt_us.is_none() && !super::loss::explains(facts, &link.node, true))
     {
         let (name, about, way) = match link.large.arrived {
-            Some(false) => {
-                ("large_lost_there", format!("{} -> {}", e.node, link.node), "on the way to the member")
+            Some(false) => (
+                FindingName::LargeLostThere,
+                format!("{} -> {}", e.node, link.node),
+                "on the way to the member",
+            ),
+            Some(true) => {
+                (FindingName::LargeLostBack, format!("{} -> {}", link.node, e.node), "on the way back")
             }
-            Some(true) => ("large_lost_back", format!("{} -> {}", link.node, e.node), "on the way back"),
-            None => ("large_lost", format!("{} <-> {}", e.node, link.node), "in one direction or both"),
+            None => {
+                (FindingName::LargeLost, format!("{} <-> {}", e.node, link.node), "in one direction or both")
+            }
         };
         let ip = link.address.rsplit_once(':').map_or(link.address.as_str(), |(ip, _)| ip);
         // An agent drops datagrams above its own limit.
@@ -67,7 +73,7 @@ mod tests {
     #[test]
     fn names_the_direction_if_it_is_known() {
         let there = &found(judge, narrow(Some(false)))[0];
-        assert_eq!((there.name, there.about.as_str()), ("large_lost_there", "n1 -> n3"));
+        assert_eq!((there.name.as_str(), there.about.as_str()), ("large_lost_there", "n1 -> n3"));
         assert!(there.remedy.contains("`ping -M do -s 1400 10.0.0.3`") && there.seen.contains("1400 bytes"));
         assert!(there.means.starts_with("n3 has a smaller max_datagram_bytes"));
         assert_eq!(found(judge, narrow(Some(true)))[0].about, "n3 -> n1");

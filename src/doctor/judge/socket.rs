@@ -1,6 +1,6 @@
 //! The permissions of the agent's socket.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::Facts;
 
 /// Write permission for all users, which permits them to connect (unix(7)).
@@ -11,7 +11,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let Some(socket) = &facts.socket else { return };
     if socket.mode & WRITABLE_BY_ALL != 0 && !facts.restricts_changes {
         report.add(
-            DoctorFinding::new("socket_open_to_all", Severity::Warning, &socket.path)
+            DoctorFinding::new(FindingName::SocketOpenToAll, Severity::Warning, &socket.path)
                 .seen(format!("mode {:04o}: every user of this host can connect to {}", socket.mode, socket.path))
                 .means("unless rules under [access] name who may, every user can change services or make the agent leave")
                 .remedy("set socket_mode = \"0660\" and socket_group in the configuration, or rules under [access] (docs/access.md)"),

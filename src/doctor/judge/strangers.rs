@@ -1,6 +1,6 @@
 //! Senders whose datagrams are dropped, because of another key, cluster or version.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, show_span};
 use crate::model::{MemberStatus, StrangerFacts};
 use crate::os::shell_word;
@@ -21,7 +21,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 );
             }
             // Port scanners send malformed datagrams all the time.
-            let severity = if stranger.ago_ms < RECENT_MS && name != "malformed" {
+            let severity = if stranger.ago_ms < RECENT_MS && name != FindingName::Malformed {
                 Severity::Warning
             } else {
                 Severity::Note
@@ -74,20 +74,20 @@ pub(super) fn is_dropped(facts: &Facts, address: &str) -> bool {
 }
 
 /// Returns the name of the finding, what it means and what to do.
-fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, String, String)> {
+fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(FindingName, String, String)> {
     let (e, addr) = (&facts.examination, &stranger.address);
     let text = |s: &str| s.to_owned();
     let former = facts.members.iter().find(|m| m.address == *addr && !m.status.is_live());
     Some(match stranger.why.as_str() {
         "unknown_key" if !e.sealed => (
-            "sealed_elsewhere",
+            FindingName::SealedElsewhere,
             text("that host encrypts its gossip, but this agent has no key: the two cannot communicate"),
             text(
                 "start this agent with the cluster's key file (--key-file FILE, mode 0600), and without allow_plaintext",
             ),
         ),
         "unknown_key" => (
-            "unknown_key",
+            FindingName::UnknownKey,
             text(
                 "that host encrypts with a key that this agent does not have: it belongs to another cluster, or one of \
                 the two missed a key rotation",
@@ -101,14 +101,14 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, Str
             }),
         ),
         "unsealed" => (
-            "unsealed",
+            FindingName::Unsealed,
             text("that host does not encrypt its gossip, but this cluster does: the host cannot join"),
             format!(
                 "start the agent at {addr} with the cluster's key file (--key-file FILE), and without allow_plaintext"
             ),
         ),
         "forged" => (
-            "forged",
+            FindingName::Forged,
             text(
                 "the datagrams name a key of this cluster, but do not decrypt with it: the sender has the same key and \
                 another cluster name, the datagrams were damaged, or this is an attack",
@@ -120,7 +120,7 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, Str
             ),
         ),
         "other_cluster" if facts.is_alone() && former.is_none() && facts.links.is_empty() => (
-            "other_cluster",
+            FindingName::OtherCluster,
             format!(
                 "that host has another cluster name than {:?}, and this agent has no other member: its own name may be \
                 the wrong one",
@@ -131,7 +131,7 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, Str
             ),
         ),
         "other_cluster" if former.is_some() => (
-            "member_moved",
+            FindingName::MemberMoved,
             text("this former member runs with another cluster name now, and still calls this host"),
             format!(
                 "if that is a mistake, correct `cluster` there; otherwise remove this host from its join list{}",
@@ -142,14 +142,14 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, Str
             ),
         ),
         "malformed" => (
-            "malformed",
+            FindingName::Malformed,
             text(
                 "the sender is no agent: a port scanner, or Consul, Serf or Docker Swarm, whose gossip can use the same port",
             ),
             format!("nothing is harmed; on that host, `ss -uanp` shows which program uses {addr}"),
         ),
         "other_cluster" if facts.links.iter().any(|link| !link.is_heard && link.here.is_some()) => (
-            "other_cluster",
+            FindingName::OtherCluster,
             text(
                 "that host belongs to another cluster, or to a link with other names: this agent ignores its data",
             ),
@@ -159,7 +159,7 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, Str
             ),
         ),
         "other_cluster" => (
-            "other_cluster",
+            FindingName::OtherCluster,
             format!(
                 "the cluster of that host has another name than {:?}: this agent ignores its data",
                 e.cluster
@@ -171,12 +171,12 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, Str
             ),
         ),
         "version" => (
-            "other_protocol",
+            FindingName::OtherProtocol,
             text("that host uses another version of the protocol"),
             format!("install the same version on both hosts: this one is {}", e.version),
         ),
         "oversize" => (
-            "datagrams_too_large",
+            FindingName::DatagramsTooLarge,
             format!(
                 "that host sends larger datagrams than this agent accepts ({} bytes)",
                 e.socket.datagram_max
@@ -219,7 +219,7 @@ mod tests {
             ("oversize", "datagrams_too_large", "max_datagram_bytes"),
         ] {
             let finding = &found(judge, stranger(why, 5_000))[0];
-            assert_eq!((finding.name, finding.severity), (name, Severity::Warning));
+            assert_eq!((finding.name.as_str(), finding.severity), (name, Severity::Warning));
             assert!(finding.remedy.contains(to_do), "{}", finding.remedy);
             assert_eq!(finding.seen, format!("7 datagrams dropped ({why}), the last 5s ago"));
         }
@@ -234,6 +234,9 @@ mod tests {
             facts.examination.sealed = false;
             facts.examination.strangers[0].address = "10.0.0.2:7946".to_owned();
         });
-        assert_eq!((plain[0].name, plain[0].about.as_str()), ("sealed_elsewhere", "n2 at 10.0.0.2:7946"));
+        assert_eq!(
+            (plain[0].name.as_str(), plain[0].about.as_str()),
+            ("sealed_elsewhere", "n2 at 10.0.0.2:7946")
+        );
     }
 }

@@ -122,7 +122,7 @@ pub(super) fn names(
     examine: fn(&Facts, &mut DoctorReport),
     change: impl FnOnce(&mut Facts),
 ) -> Vec<&'static str> {
-    found(examine, change).into_iter().map(|finding| finding.name).collect()
+    found(examine, change).into_iter().map(|finding| finding.name.as_str()).collect()
 }
 
 #[test]

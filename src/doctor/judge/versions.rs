@@ -1,6 +1,6 @@
 //! The versions of the agents in the cluster.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::Facts;
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             format!("{version}: {} ({shown}{more})", names.len())
         });
         report.add(
-            DoctorFinding::new("versions_mixed", Severity::Note, &facts.examination.cluster)
+            DoctorFinding::new(FindingName::VersionsMixed, Severity::Note, &facts.examination.cluster)
                 .seen(each.collect::<Vec<_>>().join("; "))
                 .means("this is normal during an upgrade; new features work when all members have the new version")
                 .remedy("finish the upgrade"),
@@ -46,7 +46,7 @@ mod tests {
     #[test]
     fn mixed_versions_are_a_note_with_their_nodes() {
         let mixed = found(judge, |facts| facts.members[1].version = "0.2.0".to_owned());
-        assert_eq!((mixed[0].name, mixed[0].severity), ("versions_mixed", Severity::Note));
+        assert_eq!((mixed[0].name.as_str(), mixed[0].severity), ("versions_mixed", Severity::Note));
         assert_eq!(mixed[0].seen, "0.1.0: 2 (n1, n3); 0.2.0: 1 (n2)");
     }
 }

@@ -1,6 +1,6 @@
 //! Clients that get their endpoints over xDS: gRPC clients and Envoy.
 
-use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count, times};
 
 /// The metrics of xDS.
@@ -22,7 +22,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let XdsFacts { streams, rejected } = facts.xds;
     if rejected > 0 {
         report.add(
-            DoctorFinding::new("xds_rejected", Severity::Warning, "xDS")
+            DoctorFinding::new(FindingName::XdsRejected, Severity::Warning, "xDS")
                 .seen(format!("gRPC clients or Envoy rejected a response {}", times(rejected)))
                 .means("they keep the endpoints that they had, and miss changes")
                 .remedy("look for \"rejected\" in the agent's log: it has the client's name and its reason"),

@@ -212,7 +212,51 @@ pub struct LostPrimary {
 /// The lost primaries by the lower-case names of their services. A clone shares its memory until they change.
 pub type LostPrimaries = Arc<BTreeMap<Folded, LostPrimary>>;
 
+/// The instance that lookups of a single writer returned last.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LastWriter {
+    /// Its ID.
+    pub id: String,
+    /// The name of its node.
+    pub node: String,
+    /// The address that callers got.
+    pub address: String,
+    /// Its port.
+    pub port: u16,
+}
+
 impl View {
+    /// `None` if this agent has seen none since it started. It outlasts the writer's host, because its server may too.
+    #[doc(hidden)]
+    pub fn last_writer(&self, service: &str) -> Option<&LastWriter> {
+        self.last_writers.get(&*super::folded(service))
+    }
+
+    /// Call this while the service is available.
+    pub(super) fn note_writer(&mut self, service: &Folded) {
+        if !self.has_single_writer(service) {
+            self.last_writers.remove(service);
+            return;
+        }
+        let mut instances = self.instances_of(service);
+        let usable = instances.find(|(node, instance)| InstanceStanding::of(node, instance).is_usable());
+        let Some((node, instance)) = usable else { return };
+        let record = instance.record.read();
+        let writer = LastWriter {
+            id: record.id.to_owned(),
+            node: node.record.name.to_string(),
+            address: if record.address.is_empty() {
+                node.record.addr.ip().to_string()
+            } else {
+                record.address.to_owned()
+            },
+            port: record.port,
+        };
+        drop(instances);
+        self.last_writers.insert(Folded::clone(service), writer);
+    }
+
     pub(super) fn lost_priority(&self, service: &str) -> Option<u16> {
         self.lost_primaries.get(&*super::folded(service)).map(|lost| lost.priority)
     }
@@ -305,7 +349,7 @@ impl View {
         })
     }
 
-    pub(super) fn writer_of(&self, service: &str) -> String {
+    fn writer_of(&self, service: &str) -> String {
         self.named_instances(service, InstanceStanding::is_usable)
     }
 
@@ -340,8 +384,9 @@ impl View {
         match health {
             ServiceHealth::Conflict => {
                 let names = self.named_instances(service, |standing| standing == InstanceStanding::Conflict);
-                let last = self.service(service).and_then(|service| service.last_writer.as_ref());
-                let last = last.map(|writer| format!("; the last writer that this agent saw was {writer}"));
+                let last = self.last_writer(service).map(|LastWriter { id, node, .. }| {
+                    format!("; the last writer that this agent saw was {id} on {node}")
+                });
                 format!(
                     "more than one instance passes, so lookups return none: {names}{}",
                     last.unwrap_or_default()

@@ -62,6 +62,8 @@ pub use downtime::ServiceDowntime;
 #[doc(hidden)]
 pub use events::{EventName, Observation, ObservationScope, ReplacedRecord};
 #[doc(hidden)]
+pub use health::LastWriter;
+#[doc(hidden)]
 pub use health::{LostPrimaries, LostPrimary, VANISHED_FOR_MS, VanishedService, VanishedServices};
 #[doc(hidden)]
 pub use index::{INDEX_STEP, index_after};
@@ -225,6 +227,8 @@ pub struct View {
     vanished: VanishedServices,
     lost_primaries: LostPrimaries,
     downtime: downtime::DowntimeLedger,
+    /// For each service with a single writer, as long as it exists or counts as vanished.
+    last_writers: imbl::OrdMap<table::Folded, LastWriter>,
     nodes_index: u64,
     services_index: u64,
     catalog_index: u64,
@@ -283,6 +287,7 @@ impl View {
             vanished: VanishedServices::default(),
             lost_primaries: LostPrimaries::default(),
             downtime: downtime::DowntimeLedger::default(),
+            last_writers: imbl::OrdMap::new(),
             nodes_index: seed,
             services_index: seed,
             catalog_index: seed,

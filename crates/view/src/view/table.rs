@@ -181,8 +181,6 @@ pub struct Service {
     pub(super) standings: StandingCounts,
     pub(super) health: ServiceHealth,
     pub(super) health_since_ms: u64,
-    /// The last instance that passed alone as the single writer, with its node.
-    pub(super) last_writer: Option<Arc<str>>,
 }
 
 impl Service {
@@ -201,7 +199,6 @@ impl Service {
             standings: StandingCounts::default(),
             health: ServiceHealth::Healthy,
             health_since_ms: 0,
-            last_writer: None,
         }
     }
 

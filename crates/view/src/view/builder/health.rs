@@ -64,11 +64,8 @@ impl ViewBuilder {
             let unchanged = published.service(&name).filter(|before| before.health == health);
             let since_ms = unchanged.map_or(self.unix_ms, |before| before.health_since_ms);
             (service.health, service.health_since_ms) = (health, since_ms);
-            if service.single_writers > 0 && health.is_available() {
-                let writer = self.next.writer_of(&name);
-                if let Some(service) = self.next.services.get_mut(&name) {
-                    Arc::make_mut(service).last_writer = Some(writer.into());
-                }
+            if health.is_available() {
+                self.next.note_writer(&name);
             }
             // No instance has changed: a host counts as gone, or a lost primary has begun or ceased to count.
             if unchanged.is_none() && !self.touched.contains(&Touched::Service(name.clone())) {

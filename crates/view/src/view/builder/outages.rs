@@ -104,10 +104,13 @@ impl ViewBuilder {
 
     fn update_cause(&mut self, name: &Folded) {
         let origin = self.outages.origins.get(name).copied();
-        let View { services, vanished, downtime, .. } = &mut self.next;
+        let View { services, vanished, downtime, last_writers, .. } = &mut self.next;
         let service = services.get(name);
         match service {
-            None if !vanished.contains_key(name) => downtime.remove(name),
+            None if !vanished.contains_key(name) => {
+                downtime.remove(name);
+                last_writers.remove(name);
+            }
             Some(service) if service.health.is_available() => downtime.set(name, None),
             // The reboot of a drained host makes its service vanish, and is part of the maintenance.
             _ if origin == Some(OutageOrigin::Drain)
