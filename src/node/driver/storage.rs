@@ -7,7 +7,7 @@
 use super::changes;
 use super::requesters::Requesters;
 use crate::core::{Agent, NodeAmendment};
-use crate::model::remote_drains::{DrainLedger, DrainState};
+use crate::model::remote_drains::{DrainLedger, DrainState, KEPT_MAX};
 use crate::model::{DiskFacts, Instant, KeyId, KeyMaterial};
 use crate::node::clock::Clock;
 use crate::node::keys;
@@ -211,7 +211,7 @@ impl StateKeeper {
                 Some(DrainState::Ended(end)) => {
                     tracing::info!(node, service, by = end.by, "a remote drain has ended")
                 }
-                None if before.is_brought(id) => {
+                None if drains.active().len() < KEPT_MAX => {
                     tracing::info!(
                         node,
                         service,

@@ -118,9 +118,7 @@ impl DrainLedger {
         brought
     }
 
-    /// Whether this host has brought the drain along from before a switch of keys.
-    #[doc(hidden)]
-    pub fn is_brought(&self, id: DrainId) -> bool {
+    pub(crate) fn is_brought(&self, id: DrainId) -> bool {
         self.active.get(&id).is_some_and(|(_, drain)| drain.by == BROUGHT_BY)
     }
 
