@@ -8,6 +8,7 @@ use crate::responses::{HealthWithWriter, WriterReport};
 use crate::view::SERF_HEALTH;
 use futures_util::{StreamExt as _, stream};
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -123,7 +124,8 @@ async fn examine_writers(
             .remedy("promote nothing; decide which one has the right data, and stop or drain the other")
     }));
     let unknown = DoctorFinding::new(FindingName::WriterUnknown, Severity::Warning, name);
-    if reaches_nobody(&client.members().await?) {
+    let members = client.members().await?;
+    if reaches_nobody(&members) {
         findings.push(
             unknown
                 .seen("this agent reaches no other member")
@@ -152,10 +154,27 @@ async fn examine_writers(
         .filter(|it| !is_last(it))
         .map(|it| (it, "its own checks pass, as a primary's do"))
         .collect();
+    let left = last.as_ref().map_or_else(Vec::new, |last| places_on_left_members(last, &members));
     writers.extend(last.map(|writer| (writer, "it was the last writer")));
     let attempts = writers.iter().map(|(writer, why)| examine_writer(writer, why));
     findings.extend(stream::iter(attempts).buffered(CONCURRENT_MAX).collect::<Vec<_>>().await);
+    let attempts =
+        left.iter().map(|place| examine_writer(place, "its agent has left, so its role is unknown"));
+    let found = stream::iter(attempts).buffered(CONCURRENT_MAX).collect::<Vec<_>>().await;
+    findings.extend(found.into_iter().filter(|finding| finding.name == FindingName::WriterAnswers));
     Ok(findings)
+}
+
+/// A member that leaves takes its instances along. It may have been a writer that this agent never returned, on the same port.
+fn places_on_left_members(last: &WriterReport, members: &[Member]) -> Vec<WriterReport> {
+    let left =
+        members.iter().filter(|member| member.status == MemberStatus::Left && member.name != last.node);
+    left.filter_map(|member| {
+        let address = member.address.parse::<SocketAddr>().ok()?.ip().to_string();
+        let (id, node) = (last.id.clone(), member.name.clone());
+        (address != last.address).then_some(WriterReport { id, node, address, port: last.port })
+    })
+    .collect()
 }
 
 /// Whether the cluster has other members, of which none is alive.

@@ -146,3 +146,26 @@ async fn doctor_finds_a_second_primary_and_knows_when_it_is_cut_off() {
     }
     await_findings(&["writer_answers: pg on new", "writer_refuses: pg on old", "writer_unknown: pg"]);
 }
+
+#[tokio::test]
+async fn doctor_tries_the_writers_port_on_members_that_have_left() {
+    let sandbox = start("app,old,new,retired").await;
+    let [app, old, new, retired] = sandbox.hosts() else { unreachable!() };
+    let server = TcpListener::bind((new.ip, 0)).unwrap();
+    let writer = Service::new("pg").port(server.local_addr().unwrap().port()).single_writer();
+    old.client().register(writer.clone()).await.unwrap();
+    app.wait_for("pg", &[old]).await.unwrap();
+    new.client().register(writer).await.unwrap();
+    app.wait_for("pg", &[]).await.unwrap();
+    for host in [retired, new] {
+        assert_eq!(run(host, "leave").code, Some(0));
+    }
+    app.wait_for("pg", &[old]).await.unwrap();
+    assert_eq!(run(old, "maintenance on").code, Some(0));
+    app.wait_for("pg", &[]).await.unwrap();
+
+    let mut found = problems(app, "--service pg");
+
+    found.sort();
+    assert_eq!(found, ["service_unavailable: pg", "writer_answers: pg on new", "writer_refuses: pg on old"]);
+}
