@@ -29,7 +29,7 @@ static VIEW: LazyLock<Arc<View>> = LazyLock::new(|| {
         let id = InstanceId::new(format!("web{n}")).expect("is an id");
         let name = ServiceName::new(if n == 3 { "far" } else { "web" }).expect("is a name");
         let service = ServiceRecord {
-            tags: vec!["a".to_owned()],
+            tags: vec!["a".to_owned(), "grpc.port".to_owned()],
             address: address.to_owned(),
             port: 80,
             ..ServiceRecord::new(id.clone(), name)

@@ -5,13 +5,14 @@
 //! checked by that module's own `fuzzing` module. An agent runs none of this.
 
 mod input;
+mod network;
 mod stateful;
 
 pub use stateful::agent;
 
 use crate::core::{Agent, Config, Identity, Settings};
 use crate::model::{Generation, Instant, LocalState, NodeId, NodeName};
-use crate::{agent as shell, api, dns, wire};
+use crate::{agent as shell, api, dns, follow, node, os, wire};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -23,10 +24,12 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("datagram", datagram),
     ("frame", frame),
     ("state_file", state_file),
+    ("cache_file", cache_file),
     ("http_body", http_body),
     ("filter", filter),
     ("dns", dns),
     ("service_file", service_file),
+    ("network", network),
     ("agent", agent),
 ];
 
@@ -50,6 +53,15 @@ pub fn frame(data: &[u8]) {
 /// same result in either order.
 pub fn state_file(data: &[u8]) {
     shell::fuzzing::state_file(data);
+}
+
+/// A file that may be lost: the payload of a cache in the data directory, or a renderer's saved data. What is restored can be
+/// saved, and is restored unchanged.
+pub fn cache_file(data: &[u8]) {
+    node::persist::fuzz_caches(data);
+    if let Ok(text) = std::str::from_utf8(data) {
+        follow::render::fuzz_patched_file(text);
+    }
 }
 
 /// The body of a registration, after a byte that selects its kind. What the API and the agent accept is
@@ -88,6 +100,14 @@ pub fn service_file(data: &[u8]) {
     if agent.apply(&command, Instant::START).is_ok() {
         shell::fuzzing::survives(agent.local());
     }
+}
+
+/// A trusted network, or an address in the kernel's table of listeners. An accepted network admits its own address, and is
+/// unchanged after it was written to a configuration file.
+pub fn network(data: &[u8]) {
+    let Ok(text) = std::str::from_utf8(data) else { return };
+    network::trusted(text);
+    os::listeners::parse_address(text);
 }
 
 fn addr(n: u16) -> SocketAddr {

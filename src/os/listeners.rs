@@ -81,7 +81,7 @@ impl TcpListeners {
 }
 
 /// The kernel prints an address as 32-bit words in the host's byte order.
-fn parse_address(text: &str) -> Option<SocketAddr> {
+pub(crate) fn parse_address(text: &str) -> Option<SocketAddr> {
     let (ip, port) = text.split_once(':')?;
     let mut bytes = Vec::new();
     for start in (0..ip.len()).step_by(8) {

@@ -120,7 +120,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         &["edge", "model", "client", "console", "agent", "guests", "history", "os", "responses", "testing"],
     ),
     ("demo", &["guests", "model", "api", "client", "agent", "screen", "testing", "responses"]),
-    ("fuzzing", &["model", "wire", "core", "api", "dns", "agent"]),
+    ("fuzzing", &["model", "wire", "core", "api", "dns", "agent", "follow", "node", "os", "subnet"]),
 ];
 
 /// Libraries with the prefix that stands before their paths here. Each of the others holds modules of [`LAYERS`].

@@ -47,6 +47,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use work::{RenderMode, Work};
 
 pub(crate) use escape::EscapeFormat;
+pub(crate) use patched_file::fuzz_patched_file;
 pub(crate) use process::run_worker;
 
 /// Pause before asking again an agent that has just started and is still catching up.

@@ -108,6 +108,16 @@ fn diff(base: &str, value: &str) -> Vec<PatchPiece> {
     pieces
 }
 
+/// Checks that any text reads as a value of limited size, and that a patch from its first line to its second reads as the second.
+/// See [`crate::fuzzing`].
+pub(crate) fn fuzz_patched_file(file: &str) {
+    assert!(latest_value(file).is_none_or(|value| value.len() <= file.len()));
+    let mut lines = file.split('\n');
+    let (Some(base), Some(value)) = (lines.next(), lines.next()) else { return };
+    let patch = serde_json::to_string(&diff(base, value)).expect("a patch can be written");
+    assert_eq!(latest_value(&format!("{file}\n{patch}")).as_deref(), Some(value));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

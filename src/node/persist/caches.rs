@@ -177,6 +177,23 @@ fn read<Row: DeserializeOwned>(path: &Path, cluster: &str) -> Vec<Row> {
     if saved_in == cluster { rows } else { Vec::new() }
 }
 
+/// Checks that each kind of cache with this payload is unchanged after it was saved again. See [`crate::fuzzing`].
+#[cfg(feature = "agent")]
+pub(crate) fn fuzz_caches(payload: &[u8]) {
+    fn survives<T: CachedRows<Row: PartialEq>>(file: &[u8]) {
+        let Ok((_, rows)) = format::decode::<(String, _)>(file) else { return };
+        let rows = T::from_rows(rows).to_rows();
+        let saved = format::encode(&("fuzz", &rows)).expect("a cache can be written");
+        let (_, again): (String, _) = format::decode(&saved).expect("what was written can be read");
+        assert!(T::from_rows(again).to_rows() == rows, "{} changes when it is saved again", T::FILE);
+    }
+    let file = format::file_of(payload);
+    survives::<VanishedServices>(&file);
+    survives::<LostPrimaries>(&file);
+    survives::<OutageOrigins>(&file);
+    survives::<PortsIgnoringEof>(&file);
+}
+
 async fn save_changes<T: CachedRows>(dir: PathBuf, cluster: String, mut latest: watch::Receiver<T>) {
     while latest.changed().await.is_ok() {
         let content = latest.borrow_and_update().clone();

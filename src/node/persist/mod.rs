@@ -26,6 +26,8 @@ mod store;
 mod tests;
 mod writer;
 
+#[cfg(feature = "agent")]
+pub(crate) use caches::fuzz_caches;
 pub(in crate::node) use caches::{CacheFile, PortsIgnoringEof, ServiceHealthFiles};
 pub(crate) use holders::HoldersFile;
 pub(in crate::node) use lease::StateLease;
