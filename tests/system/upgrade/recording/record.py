@@ -19,6 +19,7 @@ from __future__ import annotations
 import json
 import shutil
 import signal
+import socket
 import sys
 from pathlib import Path
 from typing import Any
@@ -34,6 +35,8 @@ CLUSTER = "prod"
 # A migration whose deadline has passed.
 MIGRATION = 'former_cluster = "staging"\nformer_until = "2020-03-01T18:00:00Z"\n'
 OUTAGE_FILES = ("members", "catalog", "reserve", "vanished", "lost-primaries", "remote-drains", "outages")
+# Twice the time that the manual gives an agent to test how a server responds to EOF.
+EOF_TEST_TIMEOUT_S = 80
 ROWS_TEMPLATE = """\
 {% for i in service("db") %}{{ [i.id, i.node, i.address, i.port, i.tags, i.meta, i.weight, i.health]|tojson }}
 {% endfor %}{% for s in services() %}{{ s.name }} {{ s.tags|join }}
@@ -157,6 +160,10 @@ def record_outage(sandbox: Sandbox, directory: Path) -> None:
         one.start()
     for name in ("kept", "drained", "removed"):
         agent.put("/v1/agent/service/register", {"Name": name})
+    # A socket that only listens completes handshakes, and never responds.
+    sandbox.cleanup.enter_context(socket.create_server((agent.address, 9000)))
+    agent.put("/v1/agent/service/register", {"Name": "silent", "Port": 9000})
+    poll("the silent port is saved", (agent.data / "ignores-eof").exists, EOF_TEST_TIMEOUT_S)
     check = {"TTL": registrations.NEVER, "Status": "passing", "Notes": "replication ✓"}
     for peer in (primary, standby):
         service = {"Name": "db", "Port": 6300, "Tags": [peer.name], "Meta": {"version": "15"}, "Check": check}
