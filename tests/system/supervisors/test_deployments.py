@@ -23,8 +23,10 @@ def rotate_log(supervisor, port):
     host.run("mv", log, f"{log}.1")
     supervisor.send_usr1(port)
     poll("requests reach the new log", lambda: host.succeeds(f"test -s {log}"), interval_s=0.1)
-    find_open = ["find", *(f"/proc/{process}/fd" for process in host.processes()), "-lname", f"{log}.1"]
-    poll("the old log is closed", lambda: not host.run(*find_open), interval_s=0.1)
+    descriptors = " ".join(f"/proc/{process}/fd" for process in host.processes())
+    # A listing fails if a connection closes meanwhile, and only a complete one proves anything.
+    is_closed = f'open=$(find {descriptors} -lname {log}.1) && test -z "$open"'
+    poll("the old log is closed", lambda: host.succeeds(is_closed), interval_s=0.1)
     assert supervisor.pid(port) == pid, "the server was restarted"
 
 
