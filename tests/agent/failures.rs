@@ -10,13 +10,16 @@ const AGENTS: usize = 4;
 const HEALTHY: &str = "/v1/health/service/web?passing";
 
 /// Agents n0, n1, ... that know each other.
-fn cluster() -> (Vec<Place>, Vec<Agent>) {
+///
+/// Another test's agent may get the port of one that has ended, so each test needs its own `name` to keep the clusters apart.
+fn cluster(name: &str) -> (Vec<Place>, Vec<Agent>) {
     let places: Vec<Place> = (0..AGENTS).map(|_| Place::new()).collect();
     let mut agents: Vec<Agent> = Vec::new();
     for (n, place) in places.iter().enumerate() {
         let first = agents.first().map(Agent::gossip);
-        let join: Vec<&str> = first.iter().flat_map(|address| ["--join", address.as_str()]).collect();
-        agents.push(place.start(&format!("n{n}"), &join));
+        let mut flags = vec!["--cluster", name];
+        flags.extend(first.iter().flat_map(|address| ["--join", address.as_str()]));
+        agents.push(place.start(&format!("n{n}"), &flags));
     }
     for agent in &agents {
         agent.get_until("/v1/shoal/members", |members| (0..AGENTS).all(|n| status(members, n) == "alive"));
@@ -59,7 +62,7 @@ fn has_withdrawn(agent: &Agent) -> bool {
 
 #[test]
 fn restart_withdraws_no_instance() {
-    let (places, mut agents) = cluster();
+    let (places, mut agents) = cluster("restart");
     register(&agents[1], "web", 80, "");
     for agent in &agents {
         agent.get_until(HEALTHY, |found| ids(found) == ["web"]);
@@ -80,7 +83,7 @@ fn restart_withdraws_no_instance() {
         for agent in &agents {
             assert_eq!(ids(&agent.get(HEALTHY).json()), ["web"]);
         }
-        agents.insert(1, places[1].start("n1", &[]));
+        agents.insert(1, places[1].start("n1", &["--cluster", "restart"]));
         for agent in &agents {
             agent.get_until("/v1/shoal/members", |members| status(members, 1) == "alive");
         }
@@ -92,7 +95,7 @@ fn restart_withdraws_no_instance() {
 
 #[test]
 fn services_of_a_crashed_agent_stay_in_use_while_their_port_is_open() {
-    let (_places, mut agents) = cluster();
+    let (_places, mut agents) = cluster("crash");
     let open = ScriptedServer::start(|_| None).addr.port();
     let (ended, closed) = program();
     drop(ended);
