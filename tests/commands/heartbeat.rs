@@ -168,13 +168,18 @@ fn poll_given_out(agent: &Agent, wanted: &[(&str, u16)]) {
         .unwrap_or_else(|| panic!("expected {wanted:?}: {:?}\n{}", given_out(agent), agent.get(CHECKS).body));
 }
 
-/// Ports that refuse connections until [`listen`]. They stay bound, so the kernel gives them to no other test.
+/// Ports that refuse connections until [`listen`]. They stay bound, so no other test gets them.
+///
+/// They lie below the range from which the kernel assigns ports. Otherwise another test's UDP socket could get the same
+/// number, and Shoal would mistake it for a server that uses UDP.
 pub(super) fn free_ports<const N: usize>() -> [u16; N] {
     [(); N].map(|()| {
         let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().expect("a socket")));
+        let mut candidates = (0..1_000).map(|_| rand::random_range(20_000..32_768));
+        let port = candidates.find(|port| socket.bind((Ipv4Addr::LOCALHOST, *port).into()).is_ok());
+        // Setting this before the bind would let two tests reserve the same port.
         socket.set_reuseaddr(true).expect("is set");
-        socket.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port");
-        socket.local_addr().expect("is bound").port()
+        port.expect("a free port")
     })
 }
 
