@@ -71,13 +71,17 @@ class Sandbox(Machine):
         for directory in directories:
             subprocess.run(["mount", "--mkdir", "-t", "tmpfs", "-o", f"mode={mode}", "tmpfs", directory], check=True)
 
-    def overlay(self, *directories: str) -> None:
-        """Keeps changes to directories such as /etc in the sandbox. Install Debian's programs before this."""
-        for directory in directories:
-            upper = Path(tempfile.mkdtemp())
+    def overlay(self, *directories: str) -> list[Path]:
+        """Keeps changes to directories such as /etc in the sandbox. Install Debian's programs before this.
+
+        Returns the directories that receive the changes.
+        """
+        uppers = [Path(tempfile.mkdtemp()) for _ in directories]
+        for directory, upper in zip(directories, uppers, strict=True):
             upper.chmod(Path(directory).stat().st_mode)
             layers = f"lowerdir={directory},upperdir={upper},workdir={tempfile.mkdtemp()}"
             self.run("mount", "-t", "overlay", "-o", layers, "overlay", directory)
+        return uppers
 
     def use(self, prefix: Path) -> None:
         """Adds the result of `programs.conda` or `programs.venv` to PATH, on all hosts."""

@@ -36,7 +36,7 @@ MACHINE_STATE = """
     ip address; ip route show table all; ip neighbour; hostname
     cat /proc/self/mountinfo /etc/resolv.conf /etc/nsswitch.conf /etc/hosts /etc/hostname
     cat /proc/sys/net/ipv4/ip_unprivileged_port_start /proc/sys/net/ipv4/ip_forward
-    find /etc -printf '%p %i %C@\n'
+    find {etc_changes} -printf '%p %i %C@\n'
 """
 
 
@@ -68,20 +68,22 @@ def live_processes():
 @pytest.mark.parametrize("uid", [ORDINARY_UID, 0])
 @pytest.mark.parametrize("kill", [os.kill, os.killpg])
 def test_machine_is_untouched_and_nothing_survives_sigkill(sandbox, uid, kill):
-    sandbox.overlay("/etc")
+    # /etc itself also shows the packages that other CI steps install meanwhile.
+    [etc_changes] = sandbox.overlay("/etc")
+    show_state = MACHINE_STATE.format(etc_changes=etc_changes)
     user = User(sandbox, uid)
     sandbox.tmpfs("/run/scratch", mode="1777")
     (user.home / "test_it.py").write_text(ABANDONED)
     # As under systemd: a mount in a copy of this mount namespace would propagate back.
     sandbox.run("mount", "--make-rshared", "/")
-    state, processes = sandbox.shell(MACHINE_STATE), live_processes()
+    state, processes = sandbox.shell(show_state), live_processes()
 
     running = user.spawn("pytest", "setsid", *PYTEST, "-s", env={"TMPDIR": "/run/scratch"})
     running.wait_until("the test is under way", lambda: "applications are running" in running.log.read_text())
-    assert sandbox.shell(MACHINE_STATE) == state
+    assert sandbox.shell(show_state) == state
     kill(running.pid, signal.SIGKILL)
 
     poll_equal("processes", live_processes, processes)
-    assert sandbox.shell(MACHINE_STATE) == state
+    assert sandbox.shell(show_state) == state
     assert sandbox.run("ss", "--no-header", "--listening", "--tcp", "--udp") == ""
     assert list(Path("/run/scratch").iterdir()) == []
