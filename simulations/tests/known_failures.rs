@@ -14,9 +14,13 @@ pub(crate) const SWARM: KnownFailures = KnownFailures(&[
     (&[5_857], "returns db at 10.0.0.3:5000 0 times"),
     // A slow host flaps under packet loss. One agent does not count its healthy instances as passing for 3.4 s.
     (&[124], "because its host flaps, although its port was open"),
-    // A host dies while a reader is cut off. After the partition, the reader follows the deputies' outdated port check, and
-    // returns the dead instances for up to 10 s.
-    (&[6_493], "because of an outdated port check"),
+    // A host or its server dies while a reader is cut off. After the partition, the reader follows the deputies' outdated port
+    // check, and returns the dead instances for up to 10 s.
+    (&[6_493, 7_858], "because of an outdated port check"),
+    // Two agents start at the same moment after long outages. For less than 250 ms, one of them returns the other's former
+    // address, or lacks one of its instances.
+    (&[2_907, 6_122], "returns web at 10.0.0.5:8080 (web-0), which is replaced"),
+    (&[3_382], "returns service0 at 10.0.0.7:8080 0 times"),
 ]);
 
 /// An agent crashes while a second one hangs and a third restarts. Some agents avoid its host for up to 1.5 s.
