@@ -215,7 +215,9 @@ def test_everything_recovers_within_seconds_from_an_outage_of_minutes(hosts, fir
 
     concurrently([partial(host.output, "systemctl start shoal") for host in hosts])
     began = time.monotonic()
-    rendered = f"grep -lF {BACKEND}.1:8080 /etc/haproxy/shoal.cfg /etc/nginx/conf.d/upstreams.conf | wc -l | grep -x 2"
+    # Each file has the instance once, apart from the extra lines that let the proxies try it again.
+    servers = "grep -hvF -e :spare -e max_fails=0 /etc/haproxy/shoal.cfg /etc/nginx/conf.d/upstreams.conf"
+    rendered = f"{servers} | grep -cF {BACKEND}.1:8080 | grep -x 2"
 
     def recover(host, script):
         wait_until_all_succeed(host, [script], RECOVERY_S)
