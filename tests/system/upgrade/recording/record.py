@@ -4,10 +4,10 @@
 
 DIRECTORY gets the data directory of a killed agent, the `keys` and `definitions.toml` that it was started with, and
 `answers.json`. Some registrations are in the state file, and what was added, changed and removed later is only in the
-journal. `vectors.json` gets the vectors of `tests/vectors` that no other release has.
+journal. `vectors.json` gets the vectors of `tests/vectors`.
 
 DIRECTORY/outage gets a second data directory, from a cluster with a failed member and an agent that cannot save its
-state. Its `members`, `catalog` and `reserve` each hold something that no other file has.
+state. Each of its files holds something that no other file has.
 
 DIRECTORY/rendered gets templates, their output, and the files that the renderer has saved next to the output.
 
@@ -17,6 +17,7 @@ DIRECTORY/protected gets a service key and its rule, and DIRECTORY/sandbox.json 
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import signal
 import socket
@@ -42,6 +43,7 @@ ROWS_TEMPLATE = """\
 {% endfor %}{% for s in services() %}{{ s.name }} {{ s.tags|join }}
 {% endfor %}{% for n in nodes() if n.name == "db-1" %}{{ n.name }} {{ n.address }}
 {% endfor %}"""
+PLANNED_OUTAGE = re.compile(r'^shoal_service_maintenance\{service="(.*)"\} 1$', re.MULTILINE)
 TESTS = ROOT / "tests"
 
 
@@ -61,25 +63,13 @@ def main() -> None:
         record_protected(sandbox, directory / "protected")
     write(directory / "sandbox.json", record_session(program))
     write(directory / "answers.json", answers)
-    others = [file for file in TESTS.glob("releases/*/vectors.json") if file.parent != directory.resolve()]
-    known = [json.loads(file.read_text()) for file in others]
-    now = {file.stem: json.loads(file.read_text()) for file in sorted(TESTS.glob("vectors/*.json"))}
-    write(directory / "vectors.json", without(now, known))
+    vectors = {file.stem: json.loads(file.read_text()) for file in sorted(TESTS.glob("vectors/*.json"))}
+    write(directory / "vectors.json", vectors)
 
 
 def write(file: Path, value: object) -> None:
     """Writes JSON with one value a line."""
     file.write_text(json.dumps(value, indent=1, ensure_ascii=False) + "\n")
-
-
-def without(now: Any, known: list[Any]) -> Any:
-    """What none of the known values contains: fields of an object that differ, and items of a list that are new."""
-    if isinstance(now, dict):
-        inside = {name: [value[name] for value in known if name in value] for name in now}
-        return {name: without(value, inside[name]) for name, value in now.items() if value not in inside[name]}
-    if isinstance(now, list):
-        return [item for item in now if all(item not in value for value in known)]
-    return now
 
 
 def record(sandbox: Sandbox, directory: Path) -> dict[str, object]:
@@ -164,6 +154,10 @@ def record_outage(sandbox: Sandbox, directory: Path) -> None:
     sandbox.cleanup.enter_context(socket.create_server((agent.address, 9000)))
     agent.put("/v1/agent/service/register", {"Name": "silent", "Port": 9000})
     poll("the silent port is saved", (agent.data / "ignores-eof").exists, EOF_TEST_TIMEOUT_S)
+    # This drain follows the outage. Only `outages` distinguishes it from a drain that caused one.
+    agent.put("/v1/agent/service/register", {"Name": "broken", "Check": {"TTL": registrations.NEVER}})
+    poll("the outage is saved", (agent.data / "outages").exists)
+    agent.put("/v1/agent/service/maintenance/broken?enable=true&reason=repair")
     check = {"TTL": registrations.NEVER, "Status": "passing", "Notes": "replication ✓"}
     for peer in (primary, standby):
         service = {"Name": "db", "Port": 6300, "Tags": [peer.name], "Meta": {"version": "15"}, "Check": check}
@@ -204,6 +198,7 @@ def record_outage(sandbox: Sandbox, directory: Path) -> None:
     poll("the deletion arrives", lambda: len(instances()) == 2)
     standby.put("/v1/agent/check/update/service:db", {"Status": "critical", "Output": "lagging"})
     poll("the catalog is saved", lambda: b"lagging" in (agent.data / "catalog").read_bytes())
+    poll("the planned outage is saved", lambda: b"drained" in (agent.data / "outages").read_bytes())
     status = agent.get("/v1/shoal/status")
     answers = {
         "node": NODE,
@@ -217,6 +212,7 @@ def record_outage(sandbox: Sandbox, directory: Path) -> None:
         "vanished": [report for report in agent.get("/v1/shoal/services") if report["health"] == "vanished"],
         "on_standby": [report for report in agent.get("/v1/shoal/services") if report["health"] == "standby"],
         "drains": agent.get("/v1/shoal/drains"),
+        "planned_outages": PLANNED_OUTAGE.findall(agent.text("GET", "/metrics")),
     }
     agent.kill()
     ignored = shutil.ignore_patterns("lock", "*.new", "history", "callers")
