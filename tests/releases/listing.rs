@@ -54,34 +54,18 @@ fn write(file: &Path, listing: &Listing) {
     fs::write(file, listing.iter().map(line).collect::<String>()).expect("the list can be written");
 }
 
-/// Removes what `known` contains. An item stays, with its other parts, if it has any.
-fn remove(listing: &mut Listing, known: &Listing) {
-    listing.retain(|name, parts| {
-        let Some(known) = known.get(name) else { return true };
-        parts.retain(|part| !known.contains(part));
-        !parts.is_empty()
-    });
-}
-
-/// Checks that this version still has every item in the list `name` of each release. `present` returns the
-/// items of this version: those that the given list names, or all of them.
+/// Checks that this version still has every item in the list `name` of each release that has one. `present` returns
+/// the items of this version: those that the given list names, or all of them.
 pub(crate) fn check_against_releases(name: &str, present: impl Fn(Option<&Listing>) -> Listing) {
-    let with_list = || releases().into_iter().filter(|release| release.join(name).exists());
     if let Some(dir) = recorded() {
-        let mut new = present(None);
-        let others = with_list().filter(|release| *release != dir);
-        others.for_each(|release| remove(&mut new, &read(&release.join(name))));
-        if !new.is_empty() {
-            write(&dir.join(name), &new);
-        }
+        write(&dir.join(name), &present(None));
     }
     let mut missing = Vec::new();
-    assert!(with_list().next().is_some(), "no release has {name}");
-    for release in with_list() {
-        let promised = read(&release.join(name));
-        assert!(!promised.is_empty(), "{} has an empty {name}", release.display());
+    for list in recordings_of(name) {
+        let promised = read(&list);
+        assert!(!promised.is_empty(), "{} is empty", list.display());
         let now = present(Some(&promised));
-        let version = release.file_name().unwrap_or_default().to_string_lossy();
+        let version = list.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
         for (thing, parts) in &promised {
             match now.get(thing) {
                 None => missing.push(format!("release {version} had `{thing}`")),

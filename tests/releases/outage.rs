@@ -128,3 +128,34 @@ fn keeps_the_remote_drains_of_releases() {
         assert_eq!(listed, Value::Array(Vec::new()));
     }
 }
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux has a saved catalog")]
+fn remembers_which_outages_of_releases_were_planned() {
+    for sample in outage_samples_with("outages") {
+        let planned_without = |omitted: &[&str]| -> BTreeSet<String> {
+            let opened = start_without(&sample, omitted);
+            settled_status(&opened);
+            let metrics = opened.request("/metrics").body;
+            let series = metrics.lines().filter_map(|line| line.strip_prefix("shoal_service_maintenance{"));
+            series.filter_map(|labels| labels.split('"').nth(1)).map(str::to_owned).collect()
+        };
+        assert_eq!(planned_without(&[]), sample.answers.planned_outages, "{}", sample.release.display());
+        // This service was drained after it had failed.
+        assert!(planned_without(&["outages"]).contains("broken"));
+    }
+}
+
+/// An agent removes the ports that no instance has, so an agent that could not read the file would always leave it in
+/// place. `tests/system/upgrade/test_recorded_files.py` checks the effect on port checks.
+#[test]
+fn keeps_the_ports_that_releases_found_to_ignore_eof_while_they_have_an_instance() {
+    for sample in outage_samples_with("ignores-eof") {
+        let with_instance = start_without(&sample, &[]);
+        let without_instance = start_without(&sample, &["state", "reserve", "catalog"]);
+
+        let file = without_instance.data().join("ignores-eof");
+        assert!(poll(PATIENCE, || (!file.exists()).then_some(())).is_some(), "{}", sample.release.display());
+        assert!(with_instance.stop().contains(&"ignores-eof".to_owned()), "{}", sample.release.display());
+    }
+}

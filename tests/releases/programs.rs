@@ -1,20 +1,47 @@
-//! Programs written for a release still compile with this version of the crate, and behave as before.
-//!
-//! A renamed item keeps a deprecated alias under its old name, and a call keeps its types.
+//! The Rust that a release's user docs show still compiles, and works as the docs say.
 
-#![allow(deprecated, reason = "what is deprecated still works")]
+#[path = "5a79473/documented.rs"]
+#[allow(warnings, unreachable_pub, clippy::all, clippy::restriction, reason = "frozen, and partly only compiled")]
+#[rustfmt::skip]
+mod documented;
 
-#[path = "0663c49/tests.rs"]
-mod release_0663c49;
-#[path = "3611a43/tests.rs"]
-mod release_3611a43;
-#[path = "52b6f35/tests.rs"]
-mod release_52b6f35;
-#[path = "62bb510/tests.rs"]
-mod release_62bb510;
-#[path = "7874bdf/tests.rs"]
-mod release_7874bdf;
-#[path = "8c16ee1/tests.rs"]
-mod release_8c16ee1;
-#[path = "dc1c511/tests.rs"]
-mod release_dc1c511;
+use crate::support::{Place, run_program};
+
+#[test]
+fn client_works() {
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    run_program(documented::client_calls::run(agent.socket()), || agent.log());
+}
+
+#[test]
+fn embedded_nodes_work() {
+    let place = Place::new();
+    run_program(documented::node_calls::run(&place.path("data")), String::new);
+}
+
+#[test]
+fn protocol_example_works() {
+    documented::front_page::protocol();
+}
+
+#[test]
+fn job_runner_works() {
+    documented::job_runner::main().expect("succeeds");
+}
+
+#[test]
+fn sharded_cache_works() {
+    documented::sharded_cache::main().expect("succeeds");
+}
+
+#[test]
+fn worker_pool_works() {
+    documented::worker_pool::main().expect("succeeds");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "the sandbox needs Linux")]
+fn sandbox_works() {
+    run_program(documented::sandbox_calls::run(env!("CARGO_BIN_EXE_shoal")), String::new);
+}

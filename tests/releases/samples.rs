@@ -77,6 +77,9 @@ pub(crate) struct Answers {
     /// The active remote drains.
     #[serde(default)]
     pub(crate) drains: Vec<Value>,
+    /// The services whose outage a drain began.
+    #[serde(default)]
+    pub(crate) planned_outages: BTreeSet<String>,
 }
 
 /// The data directory of one release.
@@ -244,10 +247,14 @@ pub(crate) struct Opened {
 
 impl Opened {
     pub(crate) fn get(&self, path: &str) -> Value {
+        self.request(path).json()
+    }
+
+    pub(crate) fn request(&self, path: &str) -> Answer {
         let mut stream = UnixStream::connect(self.agent.socket()).expect("the agent listens");
         stream.set_read_timeout(Some(PATIENCE)).expect("is set");
         write_request(&mut stream, "GET", path, "");
-        Answer::read(stream).json()
+        Answer::read(stream)
     }
 
     pub(crate) fn data(&self) -> PathBuf {

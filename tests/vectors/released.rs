@@ -1,14 +1,14 @@
 //! Checks the vectors of releases: what their agents send still has the same meaning, and the hashes on which
 //! all agents of a cluster must agree are unchanged.
 //!
-//! `tests/releases/*/vectors.json` contains the vectors of `tests/vectors` that were new at the release. They
-//! are never written anew. Later versions may add fields to frames and records, so the bytes are decoded here
+//! `tests/releases/*/vectors.json` contains the vectors that `tests/vectors` had at the release. They
+//! are never rewritten. Later versions may add fields to frames and records, so the bytes are decoded here
 //! and not compared.
 
 use super::{meaning, read, samples, unhex};
 use serde_json::{Value, json};
-use shoal::model::{EntryKey, InstanceId, KeyMaterial};
-use shoal::wire::{Frame, large, record, value};
+use shoal_protocol::model::{EntryKey, InstanceId, KeyMaterial};
+use shoal_protocol::wire::{Frame, large, record, value};
 use std::path::Path;
 
 /// Whether `now` contains everything that `before` contains.
@@ -139,15 +139,15 @@ fn hashes_of_releases_are_still_vectors() {
     assert!(count > 0, "a release has hashes");
 }
 
-/// These frames are not variants of [`Frame`]. Their test decodes the current vectors, which therefore must keep them.
+/// Other tests decode the current vectors of these frames, so those must include the released ones.
 #[test]
-fn surveys_of_releases_are_still_vectors() {
-    let current = std::fs::read_to_string(super::path("callers.json")).expect("is there");
-    let current: Vec<Value> = serde_json::from_str(&current).expect("is a list");
-    for (file, before) in vectors("callers") {
-        assert!(
-            current.iter().any(|now| says(now, &before)),
-            "{file}: callers.json has nothing like {before}"
-        );
+fn surveys_and_readiness_of_releases_are_still_vectors() {
+    for name in ["callers", "readiness"] {
+        let current = std::fs::read_to_string(super::path(&format!("{name}.json"))).expect("is there");
+        let current: Vec<Value> = serde_json::from_str(&current).expect("is a list");
+        for (file, before) in vectors(name) {
+            let is_kept = current.iter().any(|now| says(now, &before));
+            assert!(is_kept, "{file}: {name}.json has nothing like {before}");
+        }
     }
 }
