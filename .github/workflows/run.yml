@@ -33,7 +33,7 @@ jobs:
         with:
           key: ${{ inputs.command }}
           cache-on-failure: true
-      # The upgrade tests build each earlier release once.
+      # The upgrade tests build the newest release once.
       - uses: actions/cache@v6
         with:
           path: target/releases/*/shoal

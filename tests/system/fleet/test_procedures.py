@@ -1,4 +1,4 @@
-"""The manual's procedures for drains, downgrades and gossip keys: word for word, repeated, and undone."""
+"""The manual's procedures for drains, upgrades and gossip keys: word for word, repeated, and undone."""
 
 import json
 import re
@@ -10,8 +10,8 @@ from threading import Event
 
 import pytest
 
-from system.fleet.test_remote_drains import RELEASE_0_4_0, drained, expect, register, returned
-from system.harness import ROOT, Agent, Page, poll, poll_equal, programs
+from system.fleet.test_remote_drains import drained, expect, register, returned
+from system.harness import ROOT, Agent, Page, poll_equal, programs
 
 UPGRADING = Page.read("docs/upgrading.md")
 KEYS = Page.read("docs/keys.md")
@@ -85,35 +85,22 @@ def test_remote_drain_can_be_repeated_and_undone_for_one_of_two_hosts(fleet):
     assert mistyped.returncode == 1 and not drained(fleet[2])
 
 
-@pytest.mark.parametrize("rounds", [1, pytest.param(2, marks=pytest.mark.release)])
-def test_downgrade_keeps_hosts_drained_and_no_drain_returns_at_the_next_upgrade(fleet, rounds):
-    show, replace_drain, end_maintenance = UPGRADING.section("Downgrading").blocks("sh")
+def test_rollback_and_upgrade_keep_hosts_drained_and_no_ended_drain_returns(fleet):
     *targets, operator = fleet
+    for target in targets:
+        operator.cli("maintenance", "on", "--node", target.name)
+    expect(fleet, {"db-3"})
 
-    for _ in range(rounds):
-        for target in targets:
-            operator.cli("maintenance", "on", "--node", target.name)
+    with never_returning({"db-1", "db-2"}, fleet):
+        install(fleet, programs.release("newest"))
         expect(fleet, {"db-3"})
 
-        with never_returning({"db-1", "db-2"}, fleet):
-            assert operator.machine.shell(show).count("remote drain") == 2
-            for target in targets:
-                script = f"NODE={target.name}\n{replace_drain}"
-                target.machine.shell(script)
-                assert target.machine.attempt("bash", "-ec", script).returncode == 1
-            poll("no host lists a drain", lambda: not any("remote drain" in it.machine.shell(show) for it in fleet))
-            install(fleet, programs.release(RELEASE_0_4_0))
-            expect(fleet, {"db-3"})
-
-        targets[0].machine.shell(end_maintenance)
-        expect(fleet, {"db-1", "db-3"})
-        with never_returning({"db-2"}, fleet):
-            install(fleet, "shoal")
-        assert [drained(agent) for agent in fleet] == [[]] * 3
-        assert returned(operator) == {"db-1", "db-3"}
-
-        targets[1].machine.shell(end_maintenance)
-        expect(fleet, EVERYONE)
+    operator.cli("maintenance", "off", "--node", "db-1")
+    expect(fleet, {"db-1", "db-3"})
+    with never_returning({"db-2"}, fleet):
+        install(fleet, "shoal")
+    assert [drained(agent) for agent in fleet] == [["db-2"]] * 3
+    assert returned(operator) == {"db-1", "db-3"}
 
 
 def test_gossip_key_can_be_rotated_twice_with_an_abandoned_rotation_in_between(network):

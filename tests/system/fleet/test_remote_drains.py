@@ -1,4 +1,4 @@
-"""Remote drains as an operator uses them, also alongside agents of 0.4.0."""
+"""Remote drains as an operator uses them, also alongside agents of the newest release."""
 
 import json
 import signal
@@ -6,8 +6,6 @@ import signal
 import pytest
 
 from system.harness import Agent, faults, poll, poll_equal, programs
-
-RELEASE_0_4_0 = "62bb510"
 
 
 def start(sandbox, name, number, program="shoal", seed=2):
@@ -138,53 +136,48 @@ def test_no_file_is_written_without_a_remote_drain(pair):
         assert not list(agent.data.glob("remote-drains*"))
 
 
-def test_old_release_starts_with_the_file_and_preserves_it(sandbox):
+def test_drain_survives_a_rollback_and_stays_ended_after_the_next_upgrade(sandbox):
     agent = Agent.on_loopback(sandbox, "db-1", 2).start()
     register(agent)
     shoal(agent, "maintenance on --node db-1 --force")
     agent.stop()
-    assert (agent.data / "remote-drains").exists()
 
-    assert returned(agent.start(programs.release(RELEASE_0_4_0))) == {"db-1"}
+    agent.start(programs.release("newest"))
+    assert (drained(agent), returned(agent)) == (["db-1"], set())
 
+    agent.cli("maintenance", "off", "--node", "db-1")
     agent.stop()
-    assert returned(agent.start()) == set()
+    assert returned(agent.start()) == {"db-1"}
 
 
-def test_old_agent_refuses_is_named_and_excludes_an_upgraded_target(sandbox, pair):
-    _, issuer = pair
-    old = start(sandbox, "old", 4, programs.release(RELEASE_0_4_0))
+def test_each_version_obeys_and_ends_the_drains_of_the_other(sandbox, pair):
+    _, new = pair
+    old = start(sandbox, "old", 4, programs.release("newest"))
     register(old)
     everyone = [*pair, old]
     expect(everyone, {"db-1", "db-2", "old"})
 
-    assert "too old" in shoal(old, "maintenance on --node db-1", status=1)
-    assert returned(old) == {"db-1", "db-2", "old"}
+    for issuer, target in (new, old), (old, new):
+        issuer.cli("maintenance", "on", "--node", target.name)
+        expect(everyone, {"db-1", issuer.name})
 
-    assert "too old to obey a remote drain: old;" in shoal(issuer, "maintenance on --node db-1")
-    expect(everyone, {"db-2", "old"})
-
-    shoal(issuer, "maintenance off --node db-1")
-    expect(everyone, {"db-1", "db-2", "old"})
+        target.cli("maintenance", "off", "--node", target.name)
+        expect(everyone, {"db-1", "db-2", "old"})
 
 
-def test_old_agent_relays_a_drain_and_obeys_it_after_its_upgrade(sandbox, pair):
+def test_release_relays_a_drain_and_keeps_it_through_its_upgrade(sandbox, pair):
     _, issuer = pair
-    old = start(sandbox, "old", 4, programs.release(RELEASE_0_4_0))
+    old = start(sandbox, "old", 4, programs.release("newest"))
     register(old, "web")
     expect(pair, {"old"}, "web")
     shoal(issuer, "maintenance on --node old --force")
-
-    def digests():
-        return {agent.get("/v1/shoal/status")["convergence"]["root_digest"] for agent in (*pair, old)}
-
-    poll("the catalogs agree", lambda: len(digests()) == 1)
+    poll_equal("the release's drains", lambda: drained(old), ["old"])
     for agent in pair:
         agent.kill()
 
     late = start(sandbox, "late", 5, seed=4)
     poll_equal("relayed drains", lambda: drained(late), ["old"])
-    assert (returned(late, "web"), returned(old, "web")) == (set(), {"old"})
+    assert returned(late, "web") == returned(old, "web") == set()
 
     late.kill()
     old.stop(signal.SIGUSR2)

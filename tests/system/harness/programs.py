@@ -1,4 +1,4 @@
-"""Installs other programs and earlier releases. This also works in a sandbox, although that has no route out."""
+"""Installs other programs and Shoal's releases. This also works in a sandbox, although that has no route out."""
 
 import os
 import subprocess
@@ -36,7 +36,7 @@ def venv(requirements: Path) -> Path:
 
 
 def releases() -> list[str]:
-    """The commits of Shoal's releases, the newest last."""
+    """The commits of the releases that tests compare this version with, the newest last."""
     return subprocess.check_output([ROOT / ".ci/release", "list"], text=True).split()
 
 

@@ -131,19 +131,18 @@ def test_primary_without_its_agent_fails_over_only_while_it_is_frozen(sandbox, o
 
 @pytest.mark.parametrize(
     ("check", "owner"),
-    [({"TCP": f"{PRIMARY}:8005", "Interval": "5s"}, "current"), (None, "current"), (None, "0.4.0")],
-    ids=["tcp", "none", "old-owner"],
+    [({"TCP": f"{PRIMARY}:8005", "Interval": "5s"}, "current"), (None, "current"), (None, "released")],
+    ids=["tcp", "none", "released-owner"],
 )
 def test_primary_that_ignores_eof_does_not_fail_over(sandbox, check, owner):
     agents = [Agent.on_loopback(sandbox, f"host-{number}", number, f"--join={PRIMARY}") for number in range(1, 4)]
     primary, standby, caller = agents
     for agent in agents:
-        agent.start(programs.release("62bb510") if owner == "0.4.0" and agent is primary else "shoal")
+        agent.start(programs.release("newest") if owner == "released" and agent is primary else "shoal")
     sandbox.cleanup.enter_context(socket.create_server((PRIMARY, 8005), backlog=100))
     primary.put("/v1/agent/service/register", {"Name": "raw", "Port": 8005, "Check": check})
     standby.put("/v1/agent/service/register", {"Name": "raw", "Port": 8005, "Priority": 1})
-    if owner == "current":
-        poll("the agent notices", lambda: "ignores EOF" in primary.log.read_text(), 60)
+    poll("the agent notices", lambda: "ignores EOF" in primary.log.read_text(), 60)
 
     def is_returned():
         return caller.cli("resolve", "raw").split() == [f"{PRIMARY}:8005"]

@@ -12,8 +12,8 @@ from typing import Any
 from system.harness import Network, Sandbox, SystemdHost, concurrently, poll, programs
 
 WORKSTATION = "10.0.0.254"
-# The release from which the playbooks upgrade. It does not know the settings `metrics` and `http_require_token`.
-RELEASE = "52b6f35"
+# The release from which the playbooks upgrade.
+RELEASE = programs.releases()[-1]
 SSH_OPTIONS = "User root\nStrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel error\nBatchMode yes\n"
 INSTALL_TIMEOUT_S = 600
 

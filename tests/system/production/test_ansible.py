@@ -1,4 +1,4 @@
-"""The life of a cluster under the playbooks of packaging/ansible, starting from an earlier release.
+"""The life of a cluster under the playbooks of packaging/ansible, starting from the newest release.
 
 The fixtures `fresh`, `released` and `fleet` are successive states of the same hosts, so the cases are in that order.
 """
@@ -35,7 +35,7 @@ def released(fresh):
 
 @pytest.fixture(scope="module")
 def fleet(released):
-    """Upgraded without a failed lookup, and with a setting that only the new build knows."""
+    """Upgraded without a failed lookup, and with a new setting."""
     fleet = released
     fleet.select_package(fleet.package)
     fleet.settings["metrics"] = "private:9946"
@@ -65,15 +65,6 @@ def test_role_forms_a_cluster_and_a_second_run_changes_nothing(released):
     assert released.on_all("stat -c '%U %a' /etc/shoal/gossip.key") == ["shoal 600"] * 3
     with released.unchanged():
         assert released.play("site.yml") == 0
-
-
-def test_older_package_gets_tokens_and_keeps_its_last_one(released):
-    released.play("site.yml", **with_token_file(released, released.new_secret()))
-    assert released.on_all(STATUS) == ["403"] * 3
-    with released.unchanged():
-        released.play("site.yml", fails_with="its API would be open")
-    released.play("site.yml", shoal_settings=released.settings | {"http_require_token": False})
-    assert released.on_all(STATUS) == ["200"] * 3
 
 
 def test_upgrade_applies_the_new_build_and_its_settings(fleet):

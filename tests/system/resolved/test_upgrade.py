@@ -1,4 +1,4 @@
-"""Upgrades a running `shoal-resolved` of release 0.4.0, which assigned 192.0.0.8 as an address, while it is queried."""
+"""Upgrades a running `shoal-resolved` of the newest release while it is queried."""
 
 import os
 import shutil
@@ -17,18 +17,17 @@ from .test_forwarding import ENABLE, LISTEN_FOR_CONTAINERS, UNIT, dig, start_age
 
 pytestmark = pytest.mark.release
 
-RELEASE = "62bb510"
+RELEASE = programs.releases()[-1]
 ROLE_UNIT = "roles/shoal/files/shoal-resolved.service"
 
 
 @contextmanager
-def migrating_without_a_failed_lookup(host, domain):
+def upgrading_without_a_failed_lookup(host, domain):
     programs.debian("dig:bind9-dnsutils")
     host.shell(LISTEN_FOR_CONTAINERS)
     host.sandbox.ip(f"route add 192.0.0.8 via {host.address}")
     # A restart would change the interface's index, even if no lookup happened to notice.
     link = host.shell("ip link show shoal-dns")
-    assert "192.0.0.8" in host.shell("ip address")
     done = threading.Event()
 
     def query():
@@ -69,7 +68,7 @@ def test_package_keeps_overrides_and_containers_working(sandbox, shoal, kind, in
     # The upgrade restarts the package's own agent, which is not the subject here.
     start_agent(host, "--dns=127.0.0.1:5300", "--dns-domain=acme")
 
-    with migrating_without_a_failed_lookup(host, "acme"):
+    with upgrading_without_a_failed_lookup(host, "acme"):
         host.output(f"{install} new")
 
 
@@ -79,10 +78,12 @@ def test_role_replaces_its_copy_of_the_unit(sandbox, shoal):
     fleet = Fleet(Datacenter(sandbox, shoal))
     unit = fleet.directory / ROLE_UNIT
     current = unit.read_text()
-    unit.write_text(programs.outside("git", "show", f"{RELEASE}:packaging/ansible/{ROLE_UNIT}"))
+    released = programs.outside("git", "show", f"{RELEASE}:packaging/ansible/{ROLE_UNIT}")
+    # The comment makes the role replace the file even if the unit has not changed since the release.
+    unit.write_text(f"{released}\n# From {RELEASE}\n")
     fleet.play("site.yml")
 
     unit.write_text(current)
-    with migrating_without_a_failed_lookup(fleet.hosts[0], "consul"):
+    with upgrading_without_a_failed_lookup(fleet.hosts[0], "consul"):
         fleet.play("site.yml")
     assert fleet.play("site.yml") == 0

@@ -1,1 +1,1 @@
-"""Compatibility with earlier releases, and the procedures that change the settings of a running cluster."""
+"""Compatibility with the newest release, and the procedures that change the settings of a running cluster."""

@@ -142,7 +142,7 @@ def register(agent: Agent) -> None:
 
 
 def change(agent: Agent) -> None:
-    """Adds, changes and removes some of what `register` registered, and uses what release 3611a43 does not have."""
+    """Adds, changes and removes some of what `register` registered."""
     http = {"HTTP": "http://127.0.0.1:6001/", "Interval": NEVER, "Status": "critical", "FailuresBeforeCritical": 2}
     agent.put("/v1/agent/service/register", {"Name": "web", "ID": "web-3", "Meta": {"zone": "eu-2"}, "Check": http})
     ports = [{"Name": "http", "Port": 8080, "Default": True}, {"Name": "grpc", "Port": 9090}]
@@ -158,7 +158,7 @@ def change(agent: Agent) -> None:
 
 
 def hold(agent: Agent) -> None:
-    """Adds holders, with and without a definition, and a pod. Releases before 52b6f35 have neither."""
+    """Adds holders, with and without a definition, and a pod."""
     check = {"TTL": NEVER}
     agent.put("/v1/shoal/holders/7", {"Service": {"Name": "held", "Port": 6200, "Check": check}})
     agent.put("/v1/shoal/holders/8", {"Service": {"Name": "held", "Port": 6201, "Tags": ["new"], "Check": check}})

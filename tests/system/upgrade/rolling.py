@@ -15,7 +15,6 @@ from .table import Expected, Watcher, settle, shown, snapshot
 AGENTS = 5
 # Services of one host that do not fit into one datagram.
 MANY = 300
-WITHOUT_TREES = ("0.1.", "0.2.0")
 
 
 class Services:
@@ -110,15 +109,6 @@ class Cluster:
             self._watch(agent)
         self.settle()
 
-    def remove_many(self) -> None:
-        """Removes the many services of one host. While an agent is replaced by one of release 3611a43, others of that
-        release show only a part of a table that does not fit into a datagram."""
-        agent = self.agents[1]
-        for n in range(MANY):
-            self._expected.allow((agent.name, f"many-{n}"), None)
-            agent.put(f"/v1/agent/service/deregister/many-{n}")
-        self.settle()
-
     def wait_for_version(self, program: Path) -> None:
         """Waits until all agents show that all run this program."""
         text = self._sandbox.run(program, "--version")
@@ -129,25 +119,13 @@ class Cluster:
 
         poll(f"all agents show {text.strip()}", agree)
 
-    def check_gossip_only(self, agent: Agent) -> None:
-        """Checks that an agent of the new version names the members that switch the tree off."""
-
-        def names_them() -> bool:
-            members = agent.get("/v1/shoal/members")
-            old = {member["name"] for member in members if member["version"].startswith(WITHOUT_TREES)}
-            named = set(agent.get("/v1/shoal/status")["gossip_only_members"])
-            return named == old and f"shoal_members_gossip_only {len(old)}\n" in agent.text("GET", "/metrics")
-
-        poll("the status and the gauge show the members without trees", names_them)
-
     def settle(self) -> None:
         """Waits until all agents show everything that was done."""
         settle(list(self._watchers.values()), self._expected, self._faults)
 
     def replace(self, agent: Agent, program: Path) -> None:
-        """Replaces an agent as the package does. The old one ends without leaving the cluster: release 3611a43 at
-        once, later versions after they have merged their journal. The new one goes on with what is on the disk
-        before others miss it."""
+        """Replaces an agent as the package does. The old one exits without leaving the cluster, and the new one
+        resumes from its data directory before others miss it."""
         before = registrations.registered(agent)
         other = self.agents[self.agents.index(agent) - 1]
         self._watchers[agent.name].end()

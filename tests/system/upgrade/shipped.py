@@ -83,9 +83,7 @@ def client_tests(release: Release, program: Path) -> Results:
     programs.outside(
         sys.executable, "-m", "pip", "--python", venv, "install", "--no-compile", client, "pytest", "gunicorn"
     )
-    # Release 0.4.0 has no pytest plugin, so its tests define their own option.
-    option = "--shoal-binary" if (client / "src/shoal/pytest_plugin.py").exists() else "--shoal"
-    pytest = release.run(venv / "bin/pytest", f"{option}={program}", "--junit-xml", report, client)
+    pytest = release.run(venv / "bin/pytest", f"--shoal-binary={program}", "--junit-xml", report, client)
     assert pytest.status in (0, 1), f"{release.commit}: pytest did not run the tests\n{pytest.stdout}{pytest.detail}"
     results = {}
     for case in ElementTree.parse(report).iter("testcase"):

@@ -1,4 +1,4 @@
-"""What the last two releases shipped still works. tests/releases/README.md has the rules."""
+"""What each release in `.ci/release` shipped still works. tests/releases/README.md has the rules."""
 
 import textwrap
 from functools import partial
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.release
 @pytest.fixture(scope="module")
 def releases(module_sandbox, tmp_path_factory):
     programs.debian("python3-venv", "openssl")
-    return [Release(module_sandbox, commit, tmp_path_factory.mktemp(commit)) for commit in programs.releases()[-2:]]
+    return [Release(module_sandbox, commit, tmp_path_factory.mktemp(commit)) for commit in programs.releases()]
 
 
 @pytest.mark.parametrize("part", PARTS)

@@ -15,7 +15,6 @@ import pytest
 from system.harness import ROOT, Agent, poll, poll_equal
 
 TTL_S = 3
-CLAIMS_SINCE = (0, 2, 1)
 PYTHON_HOLDER = f"""
 import shoal, signal, sys, time
 signal.signal(signal.SIGTERM, lambda *_: sys.exit())
@@ -38,7 +37,7 @@ def claiming(agent: Agent) -> list[str]:
 
 
 @pytest.mark.parametrize("versions", ["new-old-new", "old-new"])
-def test_holders_stay_healthy_while_their_agent_is_replaced(sandbox, shoal, old, old_version, versions):
+def test_holders_stay_healthy_while_their_agent_is_replaced(sandbox, shoal, old, versions):
     first, *replacements = [{"new": shoal, "old": old}[version] for version in versions.split("-")]
     agent = Agent.on_loopback(sandbox, "one", 2).start(first)
     sandbox.cleanup.enter_context(socket.create_server((agent.address, 8080)))
@@ -61,8 +60,7 @@ def test_holders_stay_healthy_while_their_agent_is_replaced(sandbox, shoal, old,
         time.sleep(TTL_S)
         poll_equal(f"healthy holders under {program}", lambda: healthy(agent, names), names)
 
-    claimants = names if old_version >= CLAIMS_SINCE else ["new", "python"]
-    poll_equal("holders that send claims", lambda: claiming(agent), claimants)
+    poll_equal("holders that send claims", lambda: claiming(agent), names)
     for holder in holders:
         holder.stop()
     assert agent.get("/v1/agent/services") == {}

@@ -1,4 +1,4 @@
-"""Situations in which 0.5.0 disturbed a server, called a healthy one hung, or did not page for an outage."""
+"""Agents must not disturb a server, mistake a healthy one for hung, or fail to page for an outage."""
 
 import contextlib
 import json

@@ -1,4 +1,4 @@
-"""Five agents of a release are replaced by this version and back, on the same data directories.
+"""Five agents of the newest release are replaced by this version and back, on the same data directories.
 
 The event streams of the other agents must show no instance disappear, no member fail, and no removed instance return.
 """
@@ -15,12 +15,8 @@ def test_upgrade_and_downgrade_lose_no_instance_or_member(sandbox, shoal, old):
     cluster = Cluster(sandbox, old)
     cluster.begin()
     for program in shoal, old:
-        if program is old:
-            cluster.remove_many()
         for number, agent in enumerate(cluster.agents, 1):
             cluster.replace(agent, program)
-            if program is shoal:
-                cluster.check_gossip_only(agent)
             if number == AGENTS // 2:
                 cluster.change_key()
         cluster.wait_for_version(program)

@@ -152,10 +152,13 @@ def test_upgrade_keeps_the_instances_of_a_link_that_is_down(sandbox):
     gateway = configured(sandbox, 2, f'{join}{link}cluster = "eu"\njoin = ["127.0.0.3"]').start()
     remote = configured(sandbox, 3, f'cluster = "eu"\n{link}cluster = "shoal"\njoin = ["127.0.0.2"]').start()
     register(remote, "web", 80)
-    proxy = configured(sandbox, 4, join + template(sandbox, "web@eu")).start(programs.release("7874bdf"))
+    proxy = configured(sandbox, 4, join + template(sandbox, "web@eu")).start(programs.release("newest"))
     poll_equal("the file", lambda: rendered(sandbox), [80])
     proxy.stop(signal.SIGUSR2)
     gateway.stop()
+    # Files that version 0.3.0 rendered have nothing saved next to them.
+    for file in sandbox.home.glob(".out.*"):
+        file.unlink()
 
     proxy.start()
     poll("the first rendering", lambda: is_template_failing(proxy))
@@ -167,7 +170,7 @@ def test_upgrade_keeps_the_instances_of_a_link_that_is_down(sandbox):
 
 def test_only_a_crash_under_heartbeat_leaves_a_vanished_service(sandbox):
     host, observer = cluster(sandbox, "", "")
-    old = configured(sandbox, 3, 'join = ["127.0.0.1"]').start(programs.release("62bb510"))
+    old = configured(sandbox, 3, 'join = ["127.0.0.1"]').start(programs.release("newest"))
     for ending, expected in [("kill -KILL $$", "vanished"), ("exit 0", None), ("exit 3", "vanished"), (None, None)]:
         script = f"trap 'exit 1' TERM; until rm end 2>/dev/null; do sleep 0.05; done; {ending or ':'}"
         holder = sandbox.spawn("job", "shoal", "heartbeat", "job", "--", "sh", "-c", script)
@@ -179,7 +182,7 @@ def test_only_a_crash_under_heartbeat_leaves_a_vanished_service(sandbox):
             holder.stop()
         assert health(host, "job") == expected, ending
         poll_equal(f"the health after {ending}", lambda: health(observer, "job"), expected)
-        poll_equal("the health on an older agent", lambda: health(old, "job"), None)
+        poll_equal("the health on the release's agent", lambda: health(old, "job"), expected)
 
 
 def test_node_may_use_any_hostname_on_the_socket(sandbox):
