@@ -111,19 +111,10 @@ pub(crate) struct TestAgent {
 impl TestAgent {
     /// Starts the agent of the node n1 (10.0.0.1, rack r1), which knows no other nodes.
     pub(crate) fn start() -> Self {
-        Self::start_with(World::new)
-    }
-
-    /// The same without claims, so that holders use Consul's calls, as they do with an agent before 0.2.1.
-    pub(crate) fn without_claims() -> Self {
-        Self::start_with(|| World::new().unlinked())
-    }
-
-    fn start_with(world: fn() -> World) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
         let world = {
             let _inside = runtime.enter();
-            world()
+            World::new()
         };
         let agent = Self {
             directory: tempfile::tempdir().expect("a temporary directory"),
@@ -179,10 +170,19 @@ impl TestAgent {
 
     /// Stops, and starts again with the same data.
     pub(crate) fn restart(&self) {
+        self.restart_with(World::restarted);
+    }
+
+    /// Stops, and starts again without any registration, like an agent that has lost its data directory.
+    pub(crate) fn restart_empty(&self) {
+        self.restart_with(|_| World::new());
+    }
+
+    fn restart_with(&self, next: fn(&World) -> World) {
         self.stop();
         let restarted = {
             let _inside = self.runtime().enter();
-            self.world().restarted()
+            next(&self.world())
         };
         *self.world.lock().expect("not poisoned") = restarted;
         self.serve();

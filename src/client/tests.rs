@@ -1,6 +1,5 @@
 use super::testing::{Script, TestAgent};
 use super::*;
-use crate::api::testing::World;
 use crate::model::{CheckStatus, MemberStatus};
 use std::time::Duration;
 
@@ -52,9 +51,9 @@ async fn heartbeat_target_may_be_an_instance_a_check_or_a_service() {
     assert!(heartbeat("nope").await.expect_err("unknown").is_unknown());
 }
 
-/// Waits until `agent` has got `count` more heartbeats of the instance `web`.
+/// Waits until `agent` has got `count` more heartbeats from holders.
 async fn more_heartbeats(agent: &TestAgent, count: usize) {
-    let heartbeats = || agent.asked("PUT /v1/agent/check/update/service:web");
+    let heartbeats = || agent.asked("PUT /v1/shoal/holders/");
     let enough = heartbeats() + count;
     until(|| heartbeats() >= enough).await;
 }
@@ -75,7 +74,7 @@ fn web() -> Service {
 
 #[tokio::test]
 async fn keep_alive_sends_heartbeats_until_it_is_closed_or_dropped() {
-    let agent = TestAgent::without_claims();
+    let agent = TestAgent::start();
     let shoal = client(&agent);
     let kept = shoal.keep_alive(web()).await.expect("registers");
     assert_eq!(kept.id(), "web");
@@ -102,26 +101,10 @@ async fn instance_stays_until_the_last_keep_alive_is_closed() {
 }
 
 #[tokio::test]
-async fn heartbeats_for_a_former_port_do_not_keep_the_instance() {
-    let agent = TestAgent::without_claims();
-    let start = async |port| client(&agent).keep_alive(web().port(port).ttl("1m")).await.expect("registers");
-    let (_old, new) = (start(1).await, start(2).await);
-    let late = "/v1/agent/check/update/service:web?holder=7&holder-port=1";
-    World::ok(&agent.world().put(late, r#"{"Status": "passing"}"#).await);
-    new.close().await.expect("deregisters");
-    assert_eq!(agent.local().services.len(), 0, "nothing serves at port 2");
-
-    let refused = agent.world().put("/v1/agent/service/deregister/web?holder=7&holder-port=70000", "").await;
-    assert_eq!(refused.body, r#"Invalid value for holder-port: "70000": expected a port"#);
-}
-
-#[tokio::test]
 async fn keep_alive_registers_again_after_the_agent_lost_the_instance() {
-    let agent = TestAgent::without_claims();
+    let agent = TestAgent::start();
     let kept = client(&agent).keep_alive(web()).await.expect("registers");
-    agent.stop();
-    World::ok(&agent.world().put("/v1/agent/service/deregister/web", "").await);
-    agent.restart();
+    agent.restart_empty();
     until(|| agent.local().services.len() == 1).await;
     agent.stop();
     assert!(kept.close().await.expect_err("no agent is running").is_unreachable());
@@ -157,7 +140,7 @@ async fn agent_that_does_not_answer_delays_close_by_two_seconds() {
 
 #[tokio::test]
 async fn keep_alive_leaves_a_deregistered_instance_alone_across_restarts_of_the_agent() {
-    let agent = TestAgent::without_claims();
+    let agent = TestAgent::start();
     let shoal = client(&agent);
     let kept = shoal.keep_alive(web()).await.expect("registers");
     // The agent keeps the instance, so no heartbeat fails.
@@ -167,7 +150,7 @@ async fn keep_alive_leaves_a_deregistered_instance_alone_across_restarts_of_the_
     more_heartbeats(&agent, 3).await;
     agent.restart();
     more_heartbeats(&agent, 3).await;
-    assert_eq!(agent.asked("PUT /v1/agent/service/register"), 1);
+    assert_eq!(agent.local().services.len(), 0);
     kept.close().await.expect("there is nothing to do");
 }
 

@@ -160,9 +160,9 @@ fn exit_code(status: ExitStatus) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::testing::World;
     use crate::client::Service;
     use crate::client::testing::TestAgent;
+    use crate::model::CheckStatus;
     use clap::Parser;
 
     #[derive(Parser)]
@@ -183,6 +183,8 @@ mod tests {
         (exit, String::from_utf8(err).expect("text"))
     }
 
+    const CLAIM: &str = "PUT /v1/shoal/holders/";
+    const RELEASE: &str = "DELETE /v1/shoal/holders/";
     const TERM: CommandSignal = CommandSignal::Named(Signal::SIGTERM);
 
     fn no_signals() -> SignalInbox {
@@ -196,14 +198,15 @@ mod tests {
 
     #[tokio::test]
     async fn keeps_the_service_registered_while_the_command_runs_and_returns_its_exit_code() {
-        let agent = TestAgent::without_claims();
+        let agent = TestAgent::start();
         // With a check on the command line, nothing connects to the address of the test's node.
         let flags = ["web", "--port", "8080", "--check-tcp", "127.0.0.1:1", "--every", "20ms"];
         let line = [&flags[..], &["--", "/bin/sh", "-c", "sleep 0.3; exit 7"][..]].concat();
         assert_eq!(run(&agent, &line, no_signals()).await, (Exit::Command(7), String::new()));
-        let count = agent.asked("PUT /v1/agent/check/update/service:web");
-        assert!(count >= 3, "{count} heartbeats");
-        assert_eq!(agent.asked("PUT /v1/agent/service/deregister/web"), 1);
+        let count = agent.asked(CLAIM);
+        // Two claims precede the command.
+        assert!(count >= 5, "{count} claims");
+        assert_eq!(agent.asked(RELEASE), 1);
         assert_eq!(agent.local().services.len(), 0);
     }
 
@@ -242,15 +245,16 @@ mod tests {
 
     #[tokio::test]
     async fn first_signal_drains_the_instance_and_second_is_forwarded_at_once() {
-        let agent = TestAgent::without_claims();
+        let agent = TestAgent::start();
         let (signal, signals) = signal_channel();
         signal.send(TERM).expect("the receiver is alive");
         let started = tokio::time::Instant::now();
         let line = ["web", "--drain", "300ms", "--", "/bin/sleep", "30"];
-        let (exit, _) = run(&agent, &line, signals).await;
+        let drained =
+            until(|| agent.local().checks.keys().any(|id| id.as_str() == "_service_maintenance:web"));
+        let ((exit, _), ()) = tokio::join!(run(&agent, &line, signals), drained);
         assert_eq!(exit, Exit::Command(128 + 15));
         assert!(started.elapsed() >= Duration::from_millis(300), "{:?}", started.elapsed());
-        assert_eq!(agent.asked("PUT /v1/agent/service/maintenance/web?enable=true"), 1);
         assert_eq!(agent.local().services.len(), 0);
 
         let (signal, signals) = signal_channel();
@@ -271,9 +275,12 @@ mod tests {
     }
 
     async fn until(holds: impl Fn() -> bool) {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let wait = async {
+            while !holds() {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(20), wait).await.expect("should not take that long");
     }
 
     /// Runs a command with frequent heartbeats. `action` begins when the command runs, and the command ends after it.
@@ -292,39 +299,43 @@ mod tests {
 
     #[tokio::test]
     async fn registers_again_after_the_agent_lost_its_state() {
-        let agent = TestAgent::without_claims();
+        let agent = TestAgent::start();
         let forget = async {
-            agent.stop();
-            World::ok(&agent.world().put("/v1/agent/service/deregister/web", "").await);
-            agent.restart();
-            until(|| agent.asked("PUT /v1/agent/service/register") >= 2).await;
+            agent.restart_empty();
+            until(|| agent.local().services.len() == 1).await;
         };
         assert_eq!(run_during(&agent, forget).await.0, Exit::Command(0));
     }
 
     #[tokio::test]
     async fn does_not_register_a_deregistered_instance_again() {
-        let agent = TestAgent::without_claims();
+        let agent = TestAgent::start();
         let client = Client::connect(agent.socket()).expect("a path");
         let deregister = async {
             client.deregister("web").await.expect("is registered");
             let before = agent.asked("");
             until(|| agent.asked("") > before + 20).await;
+            assert_eq!(agent.local().services.len(), 0);
         };
         let (exit, err) = run_during(&agent, deregister).await;
         assert_eq!(exit, Exit::Command(0));
         assert_eq!(err.matches("web was deregistered").count(), 1, "{err}");
-        assert_eq!(agent.asked("PUT /v1/agent/service/register"), 1);
     }
 
     #[tokio::test]
     async fn only_sends_heartbeats_for_a_registered_instance() {
-        let agent = TestAgent::without_claims();
+        let agent = TestAgent::start();
         let client = Client::connect(agent.socket()).expect("a path");
-        client.register(Service::new("web").id("web-7").ttl("5s")).await.expect("registers");
-        let (exit, _) = run(&agent, &["web", "--", "/bin/true"], no_signals()).await;
-        assert_eq!(exit, Exit::Command(0));
-        assert_eq!(agent.asked("PUT /v1/agent/service/register"), 1);
-        assert_eq!(agent.asked("PUT /v1/agent/service/deregister/web-7"), 1);
+        let defined = Service::new("web").id("web-7").tag("v2").ttl("5s").status(CheckStatus::Critical);
+        client.register(defined).await.expect("registers");
+        let before = client.local_services().await.expect("answers");
+        let status = async || client.local_checks().await.expect("answers")["service:web-7"].status;
+        let observe = async {
+            assert_eq!(client.local_services().await.expect("answers"), before);
+            assert_eq!(status().await, CheckStatus::Passing);
+        };
+        assert_eq!(run_during(&agent, observe).await.0, Exit::Command(0));
+        assert_eq!(client.local_services().await.expect("answers"), before);
+        assert_eq!(status().await, CheckStatus::Critical);
     }
 }
