@@ -170,7 +170,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         pools: PoolFacts::all(&metrics),
         rejected: super::protect::rejected(&client).await?,
         drains: super::maintenance::remote_drain::fetch(&client).await?,
-        // An agent of an earlier version has neither of these.
+        // If the agent refuses one of these, the other findings are still worth printing.
         key_report: crate::doctor::key_report::KeyReport::fetch(&client).await.unwrap_or_default(),
         links: client.links().await.unwrap_or_default(),
         xds: XdsFacts::of(&metrics),

@@ -66,10 +66,10 @@ impl Wait {
     /// Returns the instance if it is healthy, or else why none is.
     async fn look(&self, client: &Client) -> Result<Result<Instance, String>, Error> {
         // Read on both sides of the health, which must not come from another holder.
-        let before = if self.pid.is_some() { client.held_ids().await? } else { None };
+        let before = if self.pid.is_some() { client.held_ids().await? } else { Vec::new() };
         let query = Query { node: client.status().await?.node, ..Query::default() };
         let found = client.health(&self.name, &query).await?;
-        let after = if self.pid.is_some() { client.held_ids().await? } else { None };
+        let after = if self.pid.is_some() { client.held_ids().await? } else { Vec::new() };
         let (mut why, mut other) = (None, String::new());
         for instance in found {
             let service = &instance.service;
@@ -79,7 +79,7 @@ impl Wait {
                 other = format!(", only {} on port {}", service.id, service.port);
                 continue;
             }
-            let is_served = |pid| before.iter().chain(&after).all(|held| serves(pid, service, held));
+            let is_served = |pid| serves(pid, service, &before) && serves(pid, service, &after);
             why = Some(match self.pid {
                 _ if !instance.health().is_usable() => why_unhealthy(&instance, None),
                 Some(pid) if !is_served(Pid::from_raw(pid)) => {

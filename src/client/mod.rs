@@ -23,8 +23,7 @@ pub(crate) mod testing;
 mod tests;
 
 pub(crate) use shoal_client::internal::{
-    ClaimPhase, ClaimStanding, ClaimTerms, Claimant, HEARTBEATS_PER_TTL, HeartbeatChange, HeldId,
-    HeldInstance, ListenerOwner, LookupPurpose, is_start_check, registration_body,
+    ClaimPhase, ClaimStanding, ClaimTerms, Claimant, HeldId, ListenerOwner, LookupPurpose, registration_body,
 };
 #[doc(inline)]
 pub use shoal_client::{

@@ -52,6 +52,8 @@ struct Record {
     requests: Vec<String>,
     scripts: VecDeque<Script>,
     resumed_from: Vec<Option<String>>,
+    /// The status that replaces the response to each claim.
+    claim_status: Option<u16>,
 }
 
 /// The API with a record of its requests.
@@ -81,9 +83,13 @@ impl Recorder {
         let target = request.uri().to_string();
         let target = percent_encoding::percent_decode_str(&target).decode_utf8_lossy();
         let asked = format!("{} {target}", request.method());
-        let answer = match self.script(&request) {
-            Some(script) => Ok(script.response()),
-            None => self.api.answer(request).await,
+        let claim_status = self.record().claim_status;
+        let answer = match (self.script(&request), claim_status) {
+            (Some(script), _) => Ok(script.response()),
+            (None, Some(status)) if asked.starts_with("PUT /v1/shoal/holders/") => {
+                Ok(Response::builder().status(status).body(Body::empty()).expect("a valid status"))
+            }
+            (None, _) => self.api.answer(request).await,
         };
         self.record().requests.push(asked);
         answer
@@ -186,6 +192,11 @@ impl TestAgent {
         };
         *self.world.lock().expect("not poisoned") = restarted;
         self.serve();
+    }
+
+    /// Responds to claims with this status and no body, or with `None` lets the API respond again.
+    pub(crate) fn set_claim_status(&self, status: Option<u16>) {
+        self.record.lock().expect("not poisoned").claim_status = status;
     }
 
     /// Replaces the next event streams by these scripts.

@@ -111,6 +111,29 @@ async fn keep_alive_registers_again_after_the_agent_lost_the_instance() {
 }
 
 #[tokio::test]
+async fn keep_alive_fails_if_the_server_lacks_the_route_for_claims() {
+    let agent = TestAgent::start();
+    agent.set_claim_status(Some(404));
+    let error = client(&agent).keep_alive(web()).await.expect_err("is refused").to_string();
+    let socket = agent.socket().display().to_string();
+    assert!(error.contains(&socket) && error.contains("expected a Shoal agent of version 0.6.0"), "{error}");
+    assert_eq!(agent.asked(""), 1);
+}
+
+#[tokio::test]
+async fn keep_alive_keeps_claiming_after_a_404() {
+    let agent = TestAgent::start();
+    let kept = client(&agent).keep_alive(web()).await.expect("registers");
+    agent.set_claim_status(Some(404));
+    agent.restart_empty();
+    more_heartbeats(&agent, 3).await;
+    assert_eq!(agent.local().services.len(), 0);
+    agent.set_claim_status(None);
+    until(|| agent.local().services.len() == 1).await;
+    kept.close().await.expect("deregisters");
+}
+
+#[tokio::test]
 async fn client_waits_once_for_an_agent_that_has_answered() {
     use futures_util::FutureExt as _;
     let agent = TestAgent::start();
@@ -162,6 +185,26 @@ async fn chooses_an_instance() {
     shoal.register(Service::new("web").port(8080)).await.expect("registers");
     let chosen = shoal.choose("web").await.expect("answers").expect("there is one");
     assert_eq!((chosen.id.as_str(), chosen.port), ("web", 8080));
+}
+
+#[tokio::test]
+async fn instance_without_a_weight_is_never_chosen_and_does_not_affect_the_choice() {
+    let agent = TestAgent::start();
+    let shoal = client(&agent);
+    for (id, status, chosen) in [
+        ("down", CheckStatus::Critical, None),
+        ("slow", CheckStatus::Warning, Some("slow")),
+        ("well", CheckStatus::Passing, Some("well")),
+    ] {
+        shoal.register(Service::new("web").id(id).ttl("1m").status(status)).await.expect("registers");
+        for ranked in shoal.ranked("web", &Query::default(), None).await.expect("answers") {
+            assert_eq!(ranked.weight.is_none(), ranked.instance.service.id == "down");
+        }
+        for _ in 0..20 {
+            let endpoint = shoal.choose("web").await.expect("answers");
+            assert_eq!(endpoint.map(|endpoint| endpoint.id).as_deref(), chosen);
+        }
+    }
 }
 
 #[tokio::test]

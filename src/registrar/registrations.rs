@@ -60,7 +60,7 @@ impl Registry for Client {
     }
 
     async fn report_running(&self, kind: RegistrarKind, origin: &str, is_following: bool) -> bool {
-        // Earlier agents do not know the request, and an outage shows in the other calls.
+        // An error needs no report here, because an outage shows in the other calls.
         self.report_registrar(kind.as_str(), origin, is_following)
             .await
             .is_ok_and(|unconfirmed| unconfirmed > 0)

@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 import socket
 import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Callable
 
 import pytest
-from conftest import RealAgent, StartAgent
+from conftest import RealAgent, StartAgent, until
 
 import shoal
 from shoal.address import AgentAddress
@@ -58,6 +60,49 @@ def test_answer_that_no_agent_gives(answer: bytes, error: type[Exception]) -> No
             shoal.Client(address).resolve("web")
         thread.join()
     assert raised.type is error
+
+
+NO_CLAIMS = "404: expected a Shoal agent of version 0.6.0 or later"
+
+
+@pytest.fixture
+def claim_statuses(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[int]]:
+    """Replace the agent by a server that takes the status of each response from this list, and then uses 200."""
+    statuses: list[int] = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_PUT(self) -> None:
+            self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            self.send_response_only(statuses.pop(0) if statuses else 200)
+            self.end_headers()
+            self.wfile.write(b'{"Receipt": {"Dismissed": null}, "Maintenance": null}')
+
+        def do_DELETE(self) -> None:
+            self.do_PUT()
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        thread = threading.Thread(target=server.serve_forever)
+        thread.start()
+        monkeypatch.setenv("SHOAL_SOCKET", f"tcp://127.0.0.1:{server.server_port}")
+        yield statuses
+        server.shutdown()
+        thread.join()
+
+
+def test_registration_fails_if_the_server_does_not_know_claims(claim_statuses: list[int]) -> None:
+    claim_statuses.append(404)
+    with pytest.raises(shoal.Error, match=NO_CLAIMS) as raised:
+        shoal.register("web")
+    assert not isinstance(raised.value, shoal.UnknownServiceError)
+
+
+def test_registration_logs_a_404_once_even_after_an_outage_and_keeps_claiming(
+    claim_statuses: list[int], caplog: pytest.LogCaptureFixture
+) -> None:
+    claim_statuses.extend([200, 503, 404, 404])
+    with shoal.register("web", ttl=1):
+        until(lambda: "succeed again" in caplog.text)
+    assert [NO_CLAIMS in message for message in caplog.messages] == [False, True, False]
 
 
 @pytest.mark.usefixtures("host")

@@ -26,6 +26,15 @@ def test_resolve_lists_healthy_instances_and_those_with_a_warning_last(host: Hos
 
 
 @pytest.mark.usefixtures("host")
+def test_instance_for_which_the_agent_computes_no_weight_is_listed_but_not_chosen() -> None:
+    with shoal.register("web", port=1, weight=7, checks=[{"TTL": "60s"}]), shoal.follow("web") as followed:
+        assert [(found.status, found.weight) for found in shoal.instances("web")] == [("critical", 7)]
+        for choose in (followed.choose, lambda: shoal.choose("web")):
+            with pytest.raises(shoal.NoHealthyInstanceError):
+                choose()
+
+
+@pytest.mark.usefixtures("host")
 def test_primary_with_a_warning_keeps_its_traffic() -> None:
     warns = {"TTL": "60s", "Status": "warning"}
     with shoal.register("db", id="a", port=1, checks=[warns]), shoal.register("db", id="b", port=2, priority=1):

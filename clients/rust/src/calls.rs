@@ -1,6 +1,5 @@
 use super::answers::{Instance, Key, KeyringAnswer, Member, Rtt, ServiceInstance, Status, Trouble};
 use super::resolve::RankedInstance;
-use super::start_check::is_start_check;
 use super::transport::{AgentConnection, ClientRequest};
 use super::trust::Trust;
 use super::{Address, Error, Registration, Service, Watch};
@@ -250,7 +249,8 @@ impl Client {
         let is_of_copy = |check: &Check| checks.contains_key(&format!("copy:{}", check.service_id));
         for (id, check) in checks.iter().filter(|(_, check)| !is_of_copy(check)) {
             let is_match = check.service_id == target || check.service_name.eq_ignore_ascii_case(target);
-            if is_match && check.kind == "ttl" && !is_start_check(id) {
+            // The agent derives a `_start:` check from the phase of the instance's holder.
+            if is_match && check.kind == "ttl" && !id.starts_with("_start:") {
                 self.heartbeat_check(id, status, note).await?;
                 updated.push(id.clone());
             }

@@ -1,20 +1,24 @@
 //! Keeps an instance registered for one of its holders, by repeating a claim.
 //!
 //! The agent decides everything: which instance the holder belongs to, whether it counts, and why not. The client only
-//! returns the agent's last receipt with each claim. Agents of earlier releases respond with 404, and the caller then
-//! continues with [`super::held`] until the agent is upgraded.
+//! returns the agent's last receipt with each claim.
 
-use super::held::{HEARTBEATS_PER_TTL, HeartbeatChange, HeldInstance, RETRY_PAUSE_MAX};
 use super::{Client, Error, Service};
 use crate::model::CheckStatus;
 use bytes::Bytes;
 use http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::ops::Deref;
+use std::convert::Infallible;
+use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::sync::Notify;
+
+/// One heartbeat may be late and another may be lost.
+const HEARTBEATS_PER_TTL: u32 = 3;
+/// Maximum pause after a failed heartbeat, so that the holder notices a restarted agent soon.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// What a holder asks for.
 #[derive(Debug, Clone)]
@@ -99,6 +103,50 @@ impl ClaimStanding {
     }
 }
 
+/// A change in the success of heartbeats. Displays as a sentence for people.
+#[derive(Debug)]
+pub enum HeartbeatChange<'a> {
+    /// Heartbeats fail, and the holder retries.
+    Failing(&'a str, Error),
+    /// Heartbeats succeed again.
+    Recovered(&'a str),
+    /// The agent could not save the registration at first, and has done so now.
+    Registered(&'a str),
+    /// Somebody deregistered the instance.
+    Deregistered(&'a str),
+    /// The agent deregistered the instance, because a check was critical for as long as it may be.
+    CriticalTooLong(&'a str),
+    /// The definition that the holder serves is gone.
+    Undefined(&'a str),
+    /// An operator has put the instance into maintenance, for this reason.
+    InMaintenance(&'a str, &'a str),
+    /// The agent has moved the holder from the first id to the second.
+    Renamed(&'a str, &'a str),
+}
+
+impl fmt::Display for HeartbeatChange<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Failing(id, error) => write!(f, "heartbeats for {id} are failing: {error}; retrying"),
+            Self::Recovered(id) => write!(f, "heartbeats for {id} have recovered"),
+            Self::Registered(id) => write!(f, "{id} is now registered"),
+            Self::Deregistered(id) => write!(f, "{id} was deregistered and will not be re-registered"),
+            Self::CriticalTooLong(id) => {
+                write!(f, "{id} was deregistered because a check was critical for too long")
+            }
+            Self::Undefined(id) => {
+                write!(f, "{id} is no longer defined; restore its definition to register it again")
+            }
+            Self::InMaintenance(id, reason) => {
+                write!(f, "{id} is in maintenance until an operator turns it off: {reason:?}")
+            }
+            Self::Renamed(from, to) => {
+                write!(f, "{from} now belongs to another command; this command continues as {to}")
+            }
+        }
+    }
+}
+
 /// A holder. Call [`claim`](Self::claim) first, then [`send_heartbeats`](Self::send_heartbeats), and
 /// [`release`](Self::release) at the end. Calls may overlap and be cancelled: the agent accepts them in any order.
 #[derive(Debug)]
@@ -106,7 +154,6 @@ pub struct Claimant {
     client: Client,
     path: String,
     terms: ClaimTerms,
-    started: SystemTime,
     progress: Mutex<ClaimProgress>,
     /// Makes the next heartbeat happen at once.
     changed: Notify,
@@ -117,21 +164,18 @@ struct ClaimProgress {
     phase: ClaimPhase,
     listener: ListenerOwner,
     standing: Option<ClaimStanding>,
-    receipt: Option<Value>,
 }
 
 impl Claimant {
     /// A holder that the agent does not know yet.
-    #[expect(clippy::disallowed_methods, reason = "agents order holders by the wall clock")]
     pub fn new(client: Client, terms: ClaimTerms) -> Self {
         let path = format!("/v1/shoal/holders/{}", super::random::bits().max(1));
         let progress = Mutex::new(ClaimProgress {
             phase: terms.phase,
             listener: ListenerOwner::Unknown,
             standing: None,
-            receipt: None,
         });
-        Self { client, path, terms, started: SystemTime::now(), progress, changed: Notify::new() }
+        Self { client, path, terms, progress, changed: Notify::new() }
     }
 
     fn progress(&self) -> MutexGuard<'_, ClaimProgress> {
@@ -167,7 +211,7 @@ impl Claimant {
         self.changed.notify_one();
     }
 
-    /// Sends the claim. If [`Error::is_unknown`] holds for the error, the agent is too old for it.
+    /// Sends the claim.
     pub async fn claim(&self) -> Result<(), Error> {
         self.send(false).await
     }
@@ -193,10 +237,10 @@ impl Claimant {
                 "PortForeign": progress.listener == ListenerOwner::Stranger,
                 "PortClosed": is_port_closed,
                 "SetsWeight": service.has_weight(),
-                "Receipt": progress.receipt,
+                "Receipt": progress.standing.as_ref().map(|standing| &standing.receipt),
             })
         };
-        let answer = self.client.exchange(Method::PUT, &self.path, Bytes::from(body.to_string())).await?;
+        let answer = self.exchange(Method::PUT, &self.path, Bytes::from(body.to_string())).await?;
         let standing: ClaimStanding = serde_json::from_slice(&answer).map_err(|error| Error::Protocol {
             request: format!("PUT {}", self.path),
             problem: error.to_string(),
@@ -204,20 +248,34 @@ impl Claimant {
         let mut progress = self.progress();
         // An earlier response can arrive later.
         if !progress.standing.as_ref().is_some_and(ClaimStanding::is_dismissed) {
-            (progress.receipt, progress.standing) = (Some(standing.receipt.clone()), Some(standing));
+            progress.standing = Some(standing);
         }
         Ok(())
     }
 
-    /// Sends heartbeats, by default three per TTL, and tells `report` what changes. Returns only if the agent is replaced
-    /// by one that is too old for claims, and the holder has to continue in another way.
+    /// An agent accepts any holder's number, so a 404 means that the server lacks the route.
+    async fn exchange(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, Error> {
+        match self.client.exchange(method, path, body).await {
+            Err(error) if error.is_unknown() => Err(Error::Api {
+                status: 404,
+                message: format!(
+                    "the server at {} responds to /v1/shoal/holders with 404: expected a Shoal agent of version 0.6.0 or later",
+                    self.client.address()
+                ),
+            }),
+            response => response,
+        }
+    }
+
+    /// Sends heartbeats, by default three per TTL, and tells `report` what changes. It retries after any error.
     pub async fn send_heartbeats(
         &self,
         every: Option<Duration>,
         mut report: impl FnMut(HeartbeatChange<'_>),
-    ) {
+    ) -> Infallible {
         let (mut id, mut obstacle) = (self.id(), None);
         let mut is_failing = self.standing().is_none();
+        let mut lacks_route = false;
         loop {
             let standing = self.standing();
             let found = standing.as_ref().and_then(ClaimStanding::obstacle);
@@ -232,14 +290,12 @@ impl Claimant {
             let result = self.claim().await;
             let (was_failing, former_id) = (is_failing, std::mem::replace(&mut id, self.id()));
             is_failing = result.is_err();
+            let lacked_route =
+                std::mem::replace(&mut lacks_route, result.as_ref().is_err_and(Error::is_unknown));
+            // A server without the route usually appears after an outage, whose report must not hide it.
+            let is_new_cause = lacks_route && !lacked_route;
             match result {
-                Err(error)
-                    if error.is_unknown() && standing.as_ref().is_some_and(ClaimStanding::is_dismissed) =>
-                {
-                    std::future::pending().await
-                }
-                Err(error) if error.is_unknown() => return,
-                Err(_) if was_failing => {}
+                Err(_) if was_failing && !is_new_cause => {}
                 Err(error) => report(HeartbeatChange::Failing(&id, error)),
                 Ok(()) if standing.is_none() => report(HeartbeatChange::Registered(&id)),
                 Ok(()) if id != former_id => report(HeartbeatChange::Renamed(&former_id, &id)),
@@ -249,54 +305,21 @@ impl Claimant {
         }
     }
 
-    /// Returns once an upgraded agent has accepted the claim in place of `earlier`, which holds the instance until then.
-    pub async fn take_over_from<T: Deref<Target = HeldInstance>>(&self, earlier: impl Fn() -> T) {
-        // An upgrade ends the agent's connections.
-        let mut refused_at = None;
-        loop {
-            tokio::time::sleep(RETRY_PAUSE_MAX).await;
-            let earlier = earlier();
-            if refused_at == Some(self.client.connections()) || earlier.is_deregistered() {
-                continue;
-            }
-            if earlier.has_started() {
-                self.advance(ClaimPhase::Ready, ListenerOwner::Unknown);
-            }
-            // With a receipt, the agent knows that the instance's holder of an earlier release is this one.
-            let order = self
-                .started
-                .duration_since(UNIX_EPOCH)
-                .ok()
-                .and_then(|it| u64::try_from(it.as_micros()).ok());
-            let name = self.terms.service.name();
-            let attached = !earlier.registers(name);
-            let receipt =
-                json!({"ID": earlier.id(), "Name": name, "Order": order.unwrap_or(0), "Attached": attached});
-            self.progress().receipt = Some(receipt);
-            match self.claim().await {
-                Ok(()) => return,
-                Err(Error::Api { status: 400..500, .. }) => refused_at = Some(self.client.connections()),
-                Err(_) => {}
-            }
-        }
-    }
-
     /// Ends the claim. The instance falls back to an earlier holder or to its definition, or is deregistered.
     pub async fn release(&self) -> Result<(), Error> {
-        self.client.exchange(Method::DELETE, &self.path, Bytes::new()).await.map(drop)
+        self.exchange(Method::DELETE, &self.path, Bytes::new()).await.map(drop)
     }
 
-    /// Like [`Self::release_because`], for a process that has failed. Agents before 0.5.0 ignore the difference.
-    #[doc(hidden)]
+    /// Like [`Self::release_because`], for a process that has failed.
     pub async fn release_after_crash(&self, reason: &str) -> Result<(), Error> {
         let path = format!("{}?crashed=true&reason={}", self.path, super::calls::encode(reason));
-        self.client.exchange(Method::DELETE, &path, Bytes::new()).await.map(drop)
+        self.exchange(Method::DELETE, &path, Bytes::new()).await.map(drop)
     }
 
     /// Like [`Self::release`], with a reason for the agent's history.
     pub async fn release_because(&self, reason: &str) -> Result<(), Error> {
         let path = format!("{}?reason={}", self.path, super::calls::encode(reason));
-        self.client.exchange(Method::DELETE, &path, Bytes::new()).await.map(drop)
+        self.exchange(Method::DELETE, &path, Bytes::new()).await.map(drop)
     }
 }
 
@@ -327,12 +350,9 @@ pub struct ListedHolder {
 }
 
 impl Client {
-    /// The ids of this host that have holders or orders. `None` if the agent is too old to know.
+    /// The ids of this host that have holders or orders.
     #[doc(hidden)]
-    pub async fn held_ids(&self) -> Result<Option<Vec<HeldId>>, Error> {
-        match self.get("/v1/shoal/holders").await {
-            Err(error) if error.is_unknown() => Ok(None),
-            answer => answer.map(Some),
-        }
+    pub async fn held_ids(&self) -> Result<Vec<HeldId>, Error> {
+        self.get("/v1/shoal/holders").await
     }
 }

@@ -1,5 +1,4 @@
-use super::claim::{ClaimPhase, ClaimTerms, Claimant};
-use super::held::{HEARTBEATS_PER_TTL, HeartbeatChange, HeldInstance, REMOVED_AFTER};
+use super::claim::{ClaimPhase, ClaimTerms, Claimant, HeartbeatChange};
 use super::{Client, Error, Service};
 use crate::model::CheckStatus;
 use std::time::Duration;
@@ -8,6 +7,8 @@ use tokio::task::JoinHandle;
 
 /// The TTL of a service that sets none.
 const TTL: Duration = Duration::from_secs(10);
+/// The agent removes the instance of a killed process after this time without a heartbeat.
+const REMOVED_AFTER: Duration = Duration::from_secs(3600);
 /// An agent that does not answer delays [`KeepAlive::close`] by this time at most.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
 
@@ -50,61 +51,39 @@ impl Client {
     /// # }
     /// ```
     pub async fn keep_alive(&self, service: Service) -> Result<KeepAlive, Error> {
-        let (service, ttl) = service.with_ttl(TTL, REMOVED_AFTER)?;
+        let service = service.with_ttl(TTL, REMOVED_AFTER);
         let id = service.instance_id().to_owned();
         let terms = ClaimTerms {
-            service: service.clone(),
+            status: service.first_heartbeat().unwrap_or(CheckStatus::Passing),
+            service,
             chooses_id: false,
             attaches: false,
             phase: ClaimPhase::Ready,
-            status: service.first_heartbeat().unwrap_or(CheckStatus::Passing),
             note: String::new(),
         };
         let claimant = Claimant::new(self.clone(), terms);
-        let mut earlier = HeldInstance::new(self.clone(), service, String::new());
-        let is_agent_old = match claimant.claim().await {
-            Err(error) if error.is_unknown() => earlier.begin().await.map(|()| true)?,
-            claimed => claimed.map(|()| false)?,
-        };
+        claimant.claim().await?;
         let (closing, closed) = oneshot::channel();
-        let task = tokio::spawn(async move {
-            let (is_awaited, released) = hold((&claimant, &earlier), is_agent_old, ttl, closed).await;
-            if let (Err(error), false) = (&released, is_awaited) {
-                tracing::warn!(
-                    "cannot deregister {}, so it will turn critical when its TTL expires: {error}",
-                    earlier.id()
-                );
-            }
-            released
-        });
+        let task = tokio::spawn(hold(claimant, closed));
         Ok(KeepAlive { client: self.clone(), id, closing, task })
     }
 }
 
-/// Sends heartbeats until `closed` completes, and releases the instance. `earlier` takes over while the agent is too old for
-/// `claimant`. Also returns whether somebody waits for the result.
-async fn hold(
-    (claimant, earlier): (&Claimant, &HeldInstance),
-    mut is_agent_old: bool,
-    ttl: Duration,
-    mut closed: oneshot::Receiver<()>,
-) -> (bool, Result<(), Error>) {
-    loop {
-        if is_agent_old {
-            tokio::select! {
-                closed = earlier.send_heartbeats(ttl / HEARTBEATS_PER_TTL, &mut closed, log) => {
-                    return (closed.is_ok(), earlier.release().await);
-                }
-                () = claimant.take_over_from(|| earlier) => {}
-            }
-        } else {
-            tokio::select! {
-                closed = &mut closed => return (closed.is_ok(), claimant.release().await),
-                () = claimant.send_heartbeats(None, log) => {}
-            }
-        }
-        is_agent_old = !is_agent_old;
+/// Sends heartbeats until `closed` completes, and releases the instance.
+async fn hold(claimant: Claimant, closed: oneshot::Receiver<()>) -> Result<(), Error> {
+    let was_dropped = tokio::select! {
+        closed = closed => closed.is_err(),
+        never = claimant.send_heartbeats(None, log) => match never {},
+    };
+    let released = claimant.release().await;
+    // Only `close` returns the error.
+    if was_dropped && let Err(error) = &released {
+        tracing::warn!(
+            "cannot deregister {}, so it will turn critical when its TTL expires: {error}",
+            claimant.id()
+        );
     }
+    released
 }
 
 fn log(change: HeartbeatChange<'_>) {

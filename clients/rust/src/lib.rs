@@ -41,8 +41,6 @@ mod balancer;
 mod calls;
 mod claim;
 mod error;
-mod held;
-mod holding;
 mod keep_alive;
 mod log;
 mod purpose;
@@ -56,7 +54,6 @@ pub mod sandbox;
 mod service;
 mod socket;
 mod sse;
-mod start_check;
 mod transport;
 mod trust;
 mod watch;
@@ -86,12 +83,10 @@ pub use watch::{
 #[doc(hidden)]
 pub mod internal {
     pub use super::claim::{
-        ClaimPhase, ClaimStanding, ClaimTerms, Claimant, HeldId, ListedHolder, ListenerOwner,
+        ClaimPhase, ClaimStanding, ClaimTerms, Claimant, HeartbeatChange, HeldId, ListedHolder, ListenerOwner,
     };
-    pub use super::held::{HEARTBEATS_PER_TTL, HeartbeatChange, HeldInstance};
     pub use super::purpose::LookupPurpose;
     pub use super::service::registration_body;
-    pub use super::start_check::is_start_check;
 }
 
 /// Compiles the examples of the package's page.

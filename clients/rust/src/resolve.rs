@@ -16,7 +16,7 @@ pub struct RankedInstance {
     /// Why it is a fallback: `standby`, `silent`, `flapping`, `zone`, `overflow` or `warning`.
     #[serde(rename = "LeftOut", default)]
     pub left_out: Option<String>,
-    /// Its share of the traffic within its group. `None` if it was not compared, or if the agent is older than 0.2.1.
+    /// Its share of the traffic within its group. `None` if it was not compared, for example because it is not usable.
     #[serde(rename = "Weight", default)]
     pub weight: Option<u32>,
 }
@@ -38,19 +38,9 @@ impl ChoiceGroups {
         let preferred: Vec<_> = found.iter().filter(is_preferred).cloned().collect();
         let (standbys, primaries): (Vec<_>, Vec<_>) =
             found.iter().cloned().partition(|ranked| ranked.left_out.as_deref() == Some("standby"));
-        // An older agent leaves it to its clients to prefer passing instances.
-        let splits_by_health = found.iter().all(|it| it.weight.is_none());
-        let group = |instances: &[RankedInstance]| {
-            let groups = Endpoint::groups(instances);
-            if !splits_by_health {
-                return groups;
-            }
-            let parts = groups.iter().flat_map(|group| group.chunk_by(|a, b| a.health == b.health));
-            parts.map(<[Endpoint]>::to_vec).collect()
-        };
-        let mut groups = group(&primaries);
+        let mut groups = Endpoint::groups(&primaries);
         let primary_groups = groups.len();
-        groups.extend(group(&standbys));
+        groups.extend(Endpoint::groups(&standbys));
         Self { preferred: Endpoint::groups(&preferred).concat(), groups, primary_groups }
     }
 }

@@ -180,18 +180,6 @@ impl Service {
         self.id.as_deref().unwrap_or(&self.name)
     }
 
-    /// Its own address, or an empty string, and its port.
-    pub(super) fn place(&self) -> (&str, u16) {
-        (&self.address, self.port)
-    }
-
-    /// Makes the agent remove the instance after this time without a heartbeat, unless [`Service::deregister_after`]
-    /// sets another time.
-    pub(super) fn removed_after(mut self, time: Duration) -> Self {
-        self.remove_after = Some(time);
-        self
-    }
-
     /// The id of its TTL check, by Consul's rule for a service's only check.
     pub(super) fn ttl_check_id(&self) -> String {
         format!("service:{}", self.instance_id())
@@ -202,16 +190,12 @@ impl Service {
         self.ttl.as_ref().map(|_| self.status.unwrap_or(CheckStatus::Passing))
     }
 
-    /// Adds a TTL check unless the service has one, and returns its TTL. The agent removes the instance after
-    /// `remove_after` without a heartbeat, unless [`Service::deregister_after`] sets another time.
-    pub(super) fn with_ttl(
-        mut self,
-        default: Duration,
-        remove_after: Duration,
-    ) -> Result<(Self, Duration), Error> {
-        self = self.removed_after(remove_after);
-        let ttl = checked_ttl(self.ttl.get_or_insert(Ok(default)))?;
-        Ok((self, ttl))
+    /// Adds a TTL check unless the service has one. The agent removes the instance after `remove_after` without a
+    /// heartbeat, unless [`Service::deregister_after`] sets another time.
+    pub(super) fn with_ttl(mut self, default: Duration, remove_after: Duration) -> Self {
+        self.ttl.get_or_insert(Ok(default));
+        self.remove_after = Some(remove_after);
+        self
     }
 
     /// The request body of a registration.

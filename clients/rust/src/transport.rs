@@ -12,7 +12,6 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
@@ -62,8 +61,6 @@ pub(super) struct AgentConnection {
     /// `None` for Shoal's own commands, which choose their agent and report its outages themselves.
     route: Option<AgentRoute>,
     kept: Mutex<Option<(Address, RequestSender)>>,
-    /// Number of connections so far.
-    connections: AtomicU64,
     /// The last warning that came with an answer.
     pub(super) warning: Mutex<Option<String>>,
     /// The state of the catalog in the last answer, if that was incomplete. Shared with the transports for other purposes.
@@ -80,7 +77,6 @@ impl AgentConnection {
             purpose: None,
             route: Some(AgentRoute::default()),
             kept: Mutex::new(None),
-            connections: AtomicU64::new(0),
             warning: Mutex::new(None),
             incomplete: Arc::default(),
         }
@@ -126,12 +122,6 @@ impl AgentConnection {
 
     pub(super) fn trust(&self) -> Trust {
         self.trust
-    }
-
-    /// Number of connections so far. While it stays the same, the agent has not restarted, because that ends
-    /// its connections.
-    pub(super) fn connections(&self) -> u64 {
-        self.connections.load(Ordering::Relaxed)
     }
 
     /// Sends `call` and reads the whole answer. A status other than 2xx becomes an [`Error::Api`].
@@ -274,7 +264,7 @@ impl AgentConnection {
 
     async fn connect(&self, call: &ClientRequest, address: &Address) -> Result<RequestSender, Error> {
         let no_agent = |source| Error::NoAgent { path: address.to_string(), source };
-        let sender = match (self.dialer, address) {
+        match (self.dialer, address) {
             (Some(dial), _) => open(call, dial().map_err(no_agent)?).await,
             (None, Address::Unix(path)) => {
                 self.trust.check_directory(path)?;
@@ -289,9 +279,7 @@ impl AgentConnection {
                 stream.set_nodelay(true).map_err(no_agent)?;
                 open(call, stream).await
             }
-        }?;
-        self.connections.fetch_add(1, Ordering::Relaxed);
-        Ok(sender)
+        }
     }
 
     fn take_kept(&self, wanted: &Address) -> Option<RequestSender> {

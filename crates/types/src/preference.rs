@@ -1,5 +1,5 @@
-//! The keys of metadata with which an instance says when it is returned. As metadata they reach agents of all releases and
-//! linked clusters, and clients of Consul can set them.
+//! The keys of metadata with which an instance says when it is returned. As metadata they reach linked clusters, and
+//! clients of Consul can set them.
 
 /// A number from 0, the default, to 65,535. An instance is returned only if none with a lower number passes.
 pub const PRIORITY_KEY: &str = "shoal-priority";

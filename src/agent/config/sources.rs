@@ -1,8 +1,7 @@
 //! Selects the configuration files to read and their formats.
 //!
-//! Every file of a configuration directory is read or causes a warning. The first release read only `*.toml`
-//! and `*.json`. A file that it ignored must never prevent an agent from starting, so an error in such a file
-//! is reported and the file is skipped.
+//! Every file of a configuration directory is read or causes a warning. Only an error in `*.toml` or `*.json`
+//! prevents the agent from starting. An error in any other file is reported, and the file is skipped.
 
 use super::ConfigFault;
 use std::path::{Path, PathBuf};
@@ -34,7 +33,7 @@ impl Language {
 pub(super) struct ConfigFile {
     pub(super) path: PathBuf,
     pub(super) language: Language,
-    /// The first release ignored this file, so an error in it is reported but does not prevent the start.
+    /// An error in this file is reported, but does not prevent the start.
     pub(super) is_optional: bool,
 }
 

@@ -259,7 +259,7 @@ async fn in_maintenance(client: &Client, instance: Option<&str>) -> Result<Vec<M
         .chain(in_consul.into_iter().map(|(id, reason)| MaintenanceRow { id, reason, remote: None }))
         .collect();
     // Maintenance outlasts an instance that its holders have left.
-    for held in client.held_ids().await?.unwrap_or_default() {
+    for held in client.held_ids().await? {
         let id = Some(held.id).filter(|id| rows.iter().all(|row| row.id.as_ref() != Some(id)));
         rows.extend(id.zip(held.maintenance).map(|(id, reason)| MaintenanceRow {
             id: Some(id),

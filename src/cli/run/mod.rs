@@ -49,8 +49,7 @@ pub(super) const RUN_HELP: &str = "Runs CMD, and keeps an instance alive with he
     after_help = "ID-or-NAME is matched against this host's instance IDs, then its check IDs, then its\n\
     service names. For a service, the heartbeat goes to all of its TTL checks on this host.\n\n\
     With -- CMD, this is another name for `shoal run`, whose help has the details.\n\n\
-    Examples:\n  shoal heartbeat web\n  shoal heartbeat web --status warning --note 'disk 91% full'\n  \
-    shoal heartbeat web --port 8080 -- python3 -m http.server 8080"
+    Examples:\n  shoal heartbeat web\n  shoal heartbeat web --status warning --note 'disk 91% full'"
 )]
 pub struct Heartbeat {
     /// Instance, check or service on this host

@@ -27,7 +27,7 @@ pub(super) struct CatalogGaps {
 }
 
 impl CatalogGaps {
-    /// Older agents lack some of the fields, and so report no gaps.
+    /// A field that the status lacks means no gap.
     pub(super) fn of(status: &Status, mode: RenderMode) -> Self {
         let mut gaps = Self::deserialize(&status.all).unwrap_or_default();
         let has_just_started =

@@ -7,7 +7,7 @@
 //! a downgrade or an operator's edit, the data is missing rather than wrong, and the whole output file stays.
 //!
 //! The data is about twelve times as large as a typical output, so a large file is [patched](super::patched_file) instead of
-//! rewritten. Version 0.5.0 cannot parse a patched file, and treats its data as missing.
+//! rewritten.
 
 use super::gaps::CatalogGaps;
 use super::patched_file;

@@ -26,7 +26,7 @@ pub(super) enum RelayScope {
 
 /// Tells Shoal's agent that this host also has one of Consul.
 pub(super) async fn announce(shoal: &Client) {
-    // Earlier agents do not know the request, and an outage shows in the other calls.
+    // An error needs no report here, because an outage shows in the other calls.
     shoal.report_registrar("consul", "", true).await.ok();
 }
 

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
 from shoal.calling import AvoidedAddresses, CallTries
-from shoal.catalog import Address, Instance, parse_choices, preferred
+from shoal.catalog import Address, Instance, parse_health, preferred
 from shoal.errors import Error, InvalidArgumentError, NoHealthyInstanceError, UnknownServiceError
 from shoal.process import suits_threads
 from shoal.transport import Agent, Interrupter, quoted, seconds
@@ -81,7 +81,7 @@ class _Follower:
         """Wait until the list differs from the known one, or for half of the time that the agent may take."""
         wait = f"&index={self._index}&wait={int(agent.timeout * 500) + 1}ms"
         with agent.open("GET", choices_path(self._name, self._tag) + wait, interrupter=self._interrupter) as answer:
-            self.known = parse_choices(json.load(answer))
+            self.known = parse_health(json.load(answer))
             if self._thread:
                 self._index = int(answer.headers.get("X-Consul-Index", 0))
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 
@@ -88,16 +88,6 @@ def parse_health(entries: list[dict[str, Any]]) -> list[Instance]:
         )
         for entry in entries
     ]
-
-
-def parse_choices(entries: list[dict[str, Any]]) -> list[Instance]:
-    """Read an answer in which instances with a warning are to rank behind the passing ones of their group."""
-    found = parse_health(entries)
-    if any("Weight" in entry for entry in entries):
-        return found
-    # An agent before 0.2.1 leaves that to its clients.
-    order = sorted({(i.rank, i.status) for i in found if i.is_usable})
-    return [replace(i, rank=order.index((i.rank, i.status))) if i.is_usable else i for i in found]
 
 
 def parse_watched(entry: dict[str, Any]) -> Instance:

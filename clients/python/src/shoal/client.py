@@ -7,9 +7,8 @@ from collections.abc import Iterable, Mapping
 
 from shoal.address import AgentAddress, host_and_port
 from shoal.balancer import Balancer, choices_path, choose_among, ranked_path
-from shoal.catalog import Address, Instance, parse_choices, parse_health, preferred
+from shoal.catalog import Address, Instance, parse_health, preferred
 from shoal.errors import InvalidArgumentError, UnknownServiceError
-from shoal.holding import put_heartbeat, put_service
 from shoal.registration import REMOVED_AFTER, Registration, ttl_check
 from shoal.route import Route
 from shoal.transport import Agent, quoted, seconds
@@ -113,12 +112,15 @@ class Client:
         """
         host, port = host_and_port(url)
         checks = [ttl_check(name, ttl)]
-        put_service(self._agent, {"ID": name, "Name": name, "Address": host, "Port": port, "Checks": checks})
+        definition = {"ID": name, "Name": name, "Address": host, "Port": port, "Checks": checks}
+        self._agent.put("/v1/agent/service/register?replace-existing-checks=true", definition)
+        # A check that was registered before still has its old status.
+        self.send_heartbeat(name)
 
     def send_heartbeat(self, name: str) -> None:
         """Report that a service from `register_service` is alive."""
         try:
-            put_heartbeat(self._agent, name)
+            self._agent.put(f"/v1/agent/check/update/{quoted(f'service:{name}')}", {"Status": "passing"})
         except UnknownServiceError:
             raise UnknownServiceError(f"{name!r} is not registered on this host, or has no TTL") from None
 
@@ -137,7 +139,7 @@ class Client:
 
     def choose(self, name: str, *, tag: str | None = None) -> Address:
         """Return the address of one healthy instance, at random by weight."""
-        return choose_among(self._agent.get(choices_path(name, tag), parse_choices), name, tag)
+        return choose_among(self._agent.get(choices_path(name, tag), parse_health), name, tag)
 
     def follow(self, name: str, *, tag: str | None = None, start_without_agent: bool = False) -> Balancer:
         """Return a list of instances that follows all changes, to choose one for each request.

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from types import TracebackType
 
 from shoal.errors import Error
-from shoal.holding import Claim
+from shoal.holding import Claim, NoClaimsError
 from shoal.process import NativeEvent, is_uwsgi_master, lacks_threads, start_native_thread
 from shoal.transport import Agent, seconds
 
@@ -94,19 +94,20 @@ class Registration:
 
     def _run(self) -> None:
         interval = self._ttl / _HEARTBEATS_PER_TTL
-        is_failing = False
-        while not self._is_closing.wait(min(interval, _RETRY_MAX) if is_failing else interval):
+        failure: type[Error] | None = None
+        while not self._is_closing.wait(min(interval, _RETRY_MAX) if failure else interval):
             if os.getpid() != self._process:  # A green thread, such as eventlet's, continues after a fork.
                 return
             try:
                 self._claim.send_heartbeat()
-                if is_failing:
+                if failure:
                     _log.warning("heartbeats of %s succeed again", self.id)
-                is_failing = False
+                failure = None
             except Error as error:
-                if not is_failing:
+                # A server without claims usually appears after an outage, whose report must not hide it.
+                if not failure or (isinstance(error, NoClaimsError) and failure is not NoClaimsError):
                     _log.warning("heartbeats of %s fail: %s", self.id, error)
-                is_failing = True
+                failure = type(error)
         if os.getpid() == self._process:
             self._release()
 

@@ -18,7 +18,7 @@ from contextlib import contextmanager, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPResponse, IncompleteRead
 from typing import Any, Callable, TypeVar
-from urllib.parse import quote, urlencode
+from urllib.parse import quote
 
 from shoal.address import SYSTEM_SOCKET, AgentAddress
 from shoal.errors import (
@@ -160,12 +160,9 @@ class Agent:
         with self.open("GET", path) as response:
             return parse(json.load(response))
 
-    def put(
-        self, path: str, body: Mapping[str, object] | None = None, query: Mapping[str, object] | None = None
-    ) -> None:
-        """Change something, and return when the agent has done it. Parameters that are `None` are left out."""
-        given = {name: value for name, value in (query or {}).items() if value is not None}
-        with self.open("PUT", f"{path}?{urlencode(given)}", as_json(body) if body else None):
+    def put(self, path: str, body: Mapping[str, object] | None = None) -> None:
+        """Change something, and return when the agent has done it."""
+        with self.open("PUT", path, as_json(body) if body else None):
             pass
 
     @contextmanager

@@ -1,9 +1,8 @@
 //! The instance that a command holds while it runs.
 //!
 //! The agent chooses the instance and derives it from its holders. This module only reports how far the command has
-//! come: [`readiness`] finds out when it can serve. With an agent of an earlier release, [`earlier`] takes over.
+//! come: [`readiness`] finds out when it can serve.
 
-mod earlier;
 mod port;
 mod readiness;
 
@@ -11,18 +10,17 @@ use crate::cli::register::print_warning;
 use crate::cli::run::Heartbeat;
 use crate::cli::support::address_notes::AddressArgument;
 use crate::client::{
-    ClaimPhase, ClaimTerms, Claimant, Client, Error, HeldInstance, ListenerOwner, Service, format_duration,
+    ClaimPhase, ClaimTerms, Claimant, Client, Error, ListenerOwner, Service, format_duration,
 };
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::model::phrases::NOT_SAVED;
-use earlier::EarlierHold;
 pub(in crate::cli) use port::is_served_by;
 use readiness::Readiness;
+use std::convert::Infallible;
 use std::io::ErrorKind;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 /// Default TTL of the registration.
@@ -32,9 +30,6 @@ const TTL: Duration = Duration::from_secs(10);
 const DRAIN_CALL_MAX: Duration = Duration::from_secs(3);
 /// Time limit for the first registration, so that an agent that waits for its disk does not delay the command.
 const REGISTER_MAX: Duration = Duration::from_secs(5);
-const NOT_IN_TIME: &str = "the agent has not saved it in time; its disk may hang";
-/// Pause after a failed attempt to find the instance again.
-const RETRY: Duration = Duration::from_secs(1);
 
 /// Whether the end of a command should alert anybody.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,11 +42,10 @@ pub(in crate::cli) enum CommandEnd {
 /// The instance that this command keeps registered.
 pub(in crate::cli) struct Hold {
     client: Client,
-    args: Heartbeat,
     claimant: Claimant,
     readiness: Readiness,
-    /// Replaces `claimant` while the agent is too old for it.
-    earlier: Mutex<Option<Arc<EarlierHold>>>,
+    /// The interval of heartbeats, if it is not the default.
+    every: Option<Duration>,
     /// The time between the start of the drain and the signal to the command.
     pub(in crate::cli) drain: Duration,
 }
@@ -60,7 +54,7 @@ impl Hold {
     /// Claims the instance. If the agent cannot save that at the moment, a note says so, and [`keep`](Self::keep) tries
     /// it again.
     pub(in crate::cli) async fn start(
-        args: Heartbeat,
+        args: &Heartbeat,
         client: Client,
         output: &mut Output<'_>,
     ) -> Result<Self, CliFailure> {
@@ -86,23 +80,20 @@ impl Hold {
         let terms = ClaimTerms { service, chooses_id, attaches, phase: ClaimPhase::Starting, status, note };
         let (claimant, drain) = (Claimant::new(client.clone(), terms), args.drain.unwrap_or_default());
         let readiness = Readiness::new(client.clone(), has_checks);
-        let hold = Self { client, args, claimant, readiness, earlier: Mutex::default(), drain };
+        let hold = Self { client, claimant, readiness, every: args.every, drain };
         let refused = match timeout(REGISTER_MAX, hold.first_claim()).await {
             Ok(Ok(())) => None,
-            Ok(Err(error)) if error.is_unknown() => hold.fall_back().await?,
-            Ok(Err(error)) if is_temporary(&error) || (hold.args.start_without_agent && is_down(&error)) => {
+            Ok(Err(error)) if is_temporary(&error) || (args.start_without_agent && is_down(&error)) => {
                 Some(error.to_string())
             }
             Ok(Err(Error::Api { status: 409, message })) => return Err(CliFailure::usage(message)),
             Ok(Err(error)) => return Err(error.into()),
-            Err(_) => Some(NOT_IN_TIME.to_owned()),
+            Err(_) => Some("the agent has not saved it in time; its disk may hang".to_owned()),
         };
         if let Some(why) = refused.filter(|_| hold.claimant.standing().is_none()) {
-            output.note(format_args!("{} is not registered yet: {why}; retrying", hold.id()));
+            output.note(format_args!("{} is not registered yet: {why}; retrying", hold.claimant.id()));
         } else {
-            AddressArgument::of(&hold.args.definition)
-                .print_warnings(&hold.client, &hold.args.target, output)
-                .await;
+            AddressArgument::of(&args.definition).print_warnings(&hold.client, &args.target, output).await;
         }
         Ok(hold)
     }
@@ -115,71 +106,24 @@ impl Hold {
         Ok(())
     }
 
-    /// Registers the instance with an agent of an earlier release. Returns why it cannot save that at the moment.
-    async fn fall_back(&self) -> Result<Option<String>, CliFailure> {
-        let (earlier, refused) = EarlierHold::start(self.args.clone(), self.client.clone()).await?;
-        *self.earlier() = Some(Arc::new(earlier));
-        Ok(refused)
-    }
-
-    fn earlier(&self) -> MutexGuard<'_, Option<Arc<EarlierHold>>> {
-        self.earlier.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn earlier_instance(&self) -> Option<Arc<HeldInstance>> {
-        self.earlier().as_ref().map(|earlier| earlier.instance())
-    }
-
-    fn id(&self) -> String {
-        self.earlier_instance().map_or_else(|| self.claimant.id(), |instance| instance.id().to_owned())
-    }
-
-    /// Sends heartbeats until `stop` is sent, and reports when the command is ready.
-    pub(in crate::cli) async fn keep(
-        &self,
-        mut stop: oneshot::Receiver<()>,
-        notes: mpsc::UnboundedSender<String>,
-    ) {
-        loop {
-            let earlier = self.earlier().clone();
-            match earlier {
-                None => tokio::select! {
-                    _ = &mut stop => return,
-                    () = self.keep_until_downgrade(&notes) => {}
-                },
-                Some(earlier) => tokio::select! {
-                    () = earlier.keep(&mut stop, &notes) => return,
-                    () = self.claimant.take_over_from(|| earlier.instance()) => *self.earlier() = None,
-                },
-            }
-        }
-    }
-
-    async fn keep_until_downgrade(&self, notes: &mpsc::UnboundedSender<String>) {
+    /// Sends heartbeats, and reports when the command is ready.
+    pub(in crate::cli) async fn keep(&self, notes: mpsc::UnboundedSender<String>) -> Infallible {
         let note = |text: String| drop(notes.send(text));
         tokio::select! {
-            () = self.claimant.send_heartbeats(self.args.every, |change| note(change.to_string())) => {}
-            never = self.readiness.watch(&self.claimant, note) => match never {},
-        }
-        // Registering again would undo a drain.
-        while self.claimant.phase() == ClaimPhase::Draining || self.fall_back().await.is_err() {
-            tokio::time::sleep(RETRY).await;
+            never = self.claimant.send_heartbeats(self.every, |change| note(change.to_string())) => never,
+            never = self.readiness.watch(&self.claimant, note) => never,
         }
     }
 
     /// Takes the command out of lookups. An agent that does not answer delays this only by a time limit.
     pub(in crate::cli) async fn begin_drain(&self, output: &mut Output<'_>) {
         self.claimant.advance(ClaimPhase::Draining, ListenerOwner::Unknown);
-        let drain = async {
-            match self.earlier_instance() {
-                Some(instance) => instance.drain().await,
-                None => self.claimant.claim().await,
-            }
-        };
-        match timeout(DRAIN_CALL_MAX, drain).await {
+        match timeout(DRAIN_CALL_MAX, self.claimant.claim()).await {
             Ok(Ok(())) => {}
-            Ok(Err(e)) => output.note(format_args!("cannot drain {}: {e}", self.id())),
-            Err(_) => output.note(format_args!("cannot drain {}: the agent does not answer", self.id())),
+            Ok(Err(e)) => output.note(format_args!("cannot drain {}: {e}", self.claimant.id())),
+            Err(_) => {
+                output.note(format_args!("cannot drain {}: the agent does not answer", self.claimant.id()))
+            }
         }
     }
 
@@ -187,16 +131,15 @@ impl Hold {
     pub(in crate::cli) async fn release(&self, end: CommandEnd, reason: &str, output: &mut Output<'_>) {
         // An earlier response may have left one.
         self.client.take_warning();
-        let released = match self.earlier_instance() {
-            Some(instance) => instance.release().await,
-            None if end == CommandEnd::Crashed => self.claimant.release_after_crash(reason).await,
-            None => self.claimant.release_because(reason).await,
+        let released = match end {
+            CommandEnd::Intended => self.claimant.release_because(reason).await,
+            CommandEnd::Crashed => self.claimant.release_after_crash(reason).await,
         };
         print_warning(&self.client, output);
         if let Err(e) = released {
             output.note(format_args!(
                 "cannot deregister {}, which turns critical after its TTL: {e}",
-                self.id()
+                self.claimant.id()
             ));
         }
     }

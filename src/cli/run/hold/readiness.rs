@@ -22,7 +22,7 @@ use std::time::Duration;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// After this time a note says that the port does not answer.
-pub(super) const SILENT_MAX: Duration = Duration::from_secs(10);
+const SILENT_MAX: Duration = Duration::from_secs(10);
 
 /// The wait for one command.
 pub(super) struct Readiness {
@@ -68,9 +68,9 @@ impl Readiness {
                 && self.port.waited() > SILENT_MAX
                 && !std::mem::replace(&mut is_noted, true)
             {
-                note(silent_port(&claimant.id(), &error));
+                note(format!("callers do not get {} until its port answers: {error}", claimant.id()));
             }
-            tokio::time::sleep(pause_after(self.port.waited())).await;
+            tokio::time::sleep((self.port.waited() / 20).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         }
         if let port @ 1.. = self.foreign_port.swap(0, Ordering::Relaxed) {
             note(format!(
@@ -165,13 +165,4 @@ impl Readiness {
         claimant.advance(ClaimPhase::Ready, listener);
         Ok(())
     }
-}
-
-/// The pause before the next connection to a port that has not answered for the time `waited`.
-pub(super) fn pause_after(waited: Duration) -> Duration {
-    (waited / 20).clamp(PAUSE_MIN, PAUSE_MAX)
-}
-
-pub(super) fn silent_port(id: &str, error: &io::Error) -> String {
-    format!("callers do not get {id} until its port answers: {error}")
 }

@@ -29,13 +29,9 @@ use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
 use std::pin::{Pin, pin};
 use std::process::ExitStatus;
-use std::time::Duration;
 use steps::Reaper;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::Sleep;
-
-/// Time limit for a heartbeat that has begun when the command ends.
-const STOP_MAX: Duration = Duration::from_secs(2);
 
 /// Runs the command until it ends, and keeps the instance registered meanwhile.
 pub(in crate::cli) async fn run_command(
@@ -46,7 +42,7 @@ pub(in crate::cli) async fn run_command(
 ) -> Result<Exit, CliFailure> {
     let program = args.command.first().expect("a command was given").to_string_lossy().into_owned();
     // Register first, so that the command does not start if the agent refuses the registration.
-    let held = Hold::start(args.clone(), client.clone(), output).await?;
+    let held = Hold::start(&args, client.clone(), output).await?;
     let mut job = match ChildJob::start(&args.command) {
         Ok(job) => job,
         Err(error) => {
@@ -58,11 +54,10 @@ pub(in crate::cli) async fn run_command(
     };
     signals.handle_ignored();
     let (note, mut notes) = mpsc::unbounded_channel();
-    let (stop, stopped) = oneshot::channel();
     let mut received = BTreeSet::new();
     let (mut is_stopping, mut reaper) = (false, None);
     let ended = {
-        let mut keeping = pin!(held.keep(stopped, note));
+        let mut keeping = pin!(held.keep(note));
         // The signal that began the drain, until the drain time is over.
         let mut draining: Option<(Signal, Pin<Box<Sleep>>)> = None;
         let ended = loop {
@@ -97,15 +92,12 @@ pub(in crate::cli) async fn run_command(
                     }
                 }
                 Some(note) = notes.recv() => output.note(note),
-                () = &mut keeping => unreachable!("heartbeats end only when they are stopped"),
+                never = &mut keeping => match never {},
             }
         };
         if let Some(reaper) = reaper {
             reaper.dismiss().await;
         }
-        // A registration that has begun is completed first, so that it cannot overtake the deregistration.
-        stop.send(()).ok();
-        tokio::time::timeout(STOP_MAX, keeping).await.ok();
         ended
     };
     let how = ended.as_ref().map_or_else(ToString::to_string, |status| describe_exit(*status));
@@ -164,6 +156,7 @@ mod tests {
     use crate::client::testing::TestAgent;
     use crate::model::CheckStatus;
     use clap::Parser;
+    use std::time::Duration;
 
     #[derive(Parser)]
     struct Line {
@@ -184,6 +177,7 @@ mod tests {
     }
 
     const CLAIM: &str = "PUT /v1/shoal/holders/";
+    const NO_ROUTE: &str = "404: expected a Shoal agent of version 0.6.0 or later";
     const RELEASE: &str = "DELETE /v1/shoal/holders/";
     const TERM: CommandSignal = CommandSignal::Named(Signal::SIGTERM);
 
@@ -305,6 +299,37 @@ mod tests {
             until(|| agent.local().services.len() == 1).await;
         };
         assert_eq!(run_during(&agent, forget).await.0, Exit::Command(0));
+    }
+
+    #[tokio::test]
+    async fn does_not_start_the_command_if_the_server_lacks_the_route_for_claims() {
+        let agent = TestAgent::start();
+        agent.set_claim_status(Some(404));
+        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut output = Output::new(&mut out, &mut err);
+        let client = Client::connect(agent.socket()).expect("a path");
+        let args = parse(&["web", "--start-without-agent", "--", "/bin/true"]);
+        let failure = run_command(args, &client, no_signals(), &mut output).await.expect_err("is refused");
+        assert!(format!("{failure:?}").contains(NO_ROUTE), "{failure:?}");
+        assert_eq!(agent.asked(""), 1);
+    }
+
+    #[tokio::test]
+    async fn reports_a_404_once_even_after_an_outage_and_keeps_claiming() {
+        let agent = TestAgent::start();
+        let fail = async {
+            for status in [Some(503), Some(404), None] {
+                agent.set_claim_status(status);
+                let before = agent.asked(CLAIM);
+                until(|| agent.asked(CLAIM) > before + 5).await;
+            }
+        };
+        let (exit, err) = run_during(&agent, fail).await;
+        assert_eq!(exit, Exit::Command(0));
+        let lines: Vec<&str> = err.lines().collect();
+        let [outage, no_route, recovery] = lines[..] else { panic!("{err}") };
+        assert!(outage.contains("are failing") && !outage.contains(NO_ROUTE), "{err}");
+        assert!(no_route.contains(NO_ROUTE) && recovery.contains("have recovered"), "{err}");
     }
 
     #[tokio::test]
