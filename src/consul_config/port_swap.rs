@@ -7,6 +7,7 @@
 use super::files::MOVED_PORTS_FILE;
 use super::listeners::ConsulListener;
 use super::{ConsulHost, ConsulSettings};
+use crate::model::read_text;
 use crate::outbound::ServerUrl;
 use std::fs::Permissions;
 use std::io::ErrorKind;
@@ -200,8 +201,8 @@ struct EnvironmentFile {
 impl EnvironmentFile {
     /// A missing file is empty.
     fn read(path: &Path) -> Result<Self, String> {
-        let text = match std::fs::read_to_string(path) {
-            Ok(text) => text,
+        let text = match std::fs::read(path) {
+            Ok(bytes) => read_text(bytes).map_err(|error| format!("{}: {error}", path.display()))?,
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
             Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
         };
@@ -228,9 +229,28 @@ impl EnvironmentFile {
         }
     }
 
-    /// Writes in place, which keeps the owner and mode of a file that may hold a token.
+    /// Writes in place, which keeps the owner and mode of a file that may hold a token. The result is plain UTF-8
+    /// with line feeds however it was saved, because neither systemd nor the shell knows byte-order marks.
     fn write(&self) -> Result<(), String> {
         std::fs::write(&self.path, self.lines.join("\n") + "\n")
             .map_err(|error| format!("cannot write {}: {error}", self.path.display()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn environment_file_from_windows_is_rewritten_as_systemd_reads_it() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let text = "\u{feff}A=1\r\n# Büro\r\n";
+        for bytes in [text.as_bytes().to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+            std::fs::write(file.path(), bytes).expect("writes");
+            let mut environment = EnvironmentFile::read(file.path()).expect("is text");
+            environment.set("A", "2");
+            environment.write().expect("writes");
+            assert_eq!(std::fs::read_to_string(file.path()).expect("is UTF-8"), "A=2\n# Büro\n");
+        }
     }
 }

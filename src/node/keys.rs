@@ -44,7 +44,7 @@ pub(crate) fn read_service_keys(path: &Path) -> Result<Vec<ServiceKey>, String> 
         ));
     }
     let mut keys = Vec::new();
-    for (line, number) in text.trim_start_matches('\u{feff}').lines().zip(1..) {
+    for (line, number) in text.lines().zip(1..) {
         let line = line.split('#').next().unwrap_or_default().trim();
         if !line.is_empty() {
             keys.push(ServiceKey::parse(line).ok_or_else(|| format!("line {number}: {WANT}"))?);

@@ -3,6 +3,7 @@
 use super::CachedFiles;
 use super::identity::RenewedIdentity;
 use super::trust::{TrustedCertificates, plain_error};
+use crate::model::read_text;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -132,7 +133,7 @@ fn trusting(
 
 /// Reads a certificate chain and its key.
 pub(crate) fn identity(cert: &Path, key: &Path) -> Result<CertifiedKey, String> {
-    let private = PrivateKeyDer::from_pem_slice(&read(key)?)
+    let private = PrivateKeyDer::from_pem_slice(read(key)?.as_bytes())
         .map_err(|_| format!("{}: expected a private key in PEM, without a password", key.display()))?;
     let signer = aws_lc_rs::sign::any_supported_type(&private)
         .map_err(|e| format!("{}: expected an RSA, ECDSA or Ed25519 key: {e}", key.display()))?;
@@ -145,20 +146,21 @@ pub(crate) fn identity(cert: &Path, key: &Path) -> Result<CertifiedKey, String> 
 }
 
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let all = CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<Vec<_>, _>>();
+    let all = CertificateDer::pem_slice_iter(read(path)?.as_bytes()).collect::<Result<Vec<_>, _>>();
     all.ok()
         .filter(|all| !all.is_empty())
         .ok_or_else(|| format!("{}: expected certificates in PEM", path.display()))
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, String> {
+fn read(path: &Path) -> Result<String, String> {
     let read = || {
         if !path.metadata()?.is_file() {
             return Err(io::Error::other("expected a regular file"));
         }
         let mut bytes = Vec::new();
         std::fs::File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-        Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec())
+        Ok(bytes)
     };
-    read().map_err(|e: io::Error| format!("cannot read {}: {e}", path.display()))
+    let bytes = read().map_err(|e: io::Error| format!("cannot read {}: {e}", path.display()))?;
+    read_text(bytes).map_err(|error| format!("{}: expected PEM, but {error}", path.display()))
 }

@@ -202,8 +202,8 @@ pub(crate) async fn read_token(path: &std::path::Path) -> Result<String, String>
         Ok(bytes)
     };
     let bytes = read.await.map_err(|e: std::io::Error| format!("cannot read {}: {e}", path.display()))?;
-    let text = String::from_utf8_lossy(&bytes);
-    let token = text.trim_start_matches('\u{feff}').trim();
+    let text = crate::model::read_text(bytes).map_err(|error| format!("{}: {error}", path.display()))?;
+    let token = text.trim();
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(format!("{}: expected a token of visible ASCII characters on one line", path.display()));
     }
@@ -213,4 +213,23 @@ pub(crate) async fn read_token(path: &std::path::Path) -> Result<String, String>
 pub(crate) fn server_url(text: &str) -> Result<crate::outbound::ServerUrl, String> {
     crate::outbound::ServerUrl::parse(text)
         .ok_or_else(|| format!("expected {}", crate::outbound::ServerUrl::WANT))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn reads_a_token_in_utf_16_only_with_a_byte_order_mark() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let read = async |text: &str| {
+            let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            std::fs::write(file.path(), bytes).expect("writes");
+            read_token(file.path()).await
+        };
+        assert_eq!(read("\u{feff}secret\r\n").await.as_deref(), Ok("secret"));
+        let error = read("secret\r\n").await.expect_err("has no mark");
+        assert!(error.starts_with(&file.path().display().to_string()), "{error}");
+        assert!(error.contains("UTF-16 without a byte-order mark"), "{error}");
+    }
 }

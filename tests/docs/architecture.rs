@@ -15,7 +15,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("os", &[]),
     ("subnet", &[]),
     ("edge", &["os"]),
-    ("outbound", &["edge", "os"]),
+    ("outbound", &["model", "edge", "os"]),
     ("pools", &["view"]),
     ("request", &["model", "view"]),
     ("clusters", &["model", "view", "request"]),

@@ -56,7 +56,7 @@ impl KeyMaterial {
     /// error is the number, from 1, of the first line without a valid key.
     pub fn parse_lines(text: &str) -> Result<Vec<Self>, usize> {
         let mut keys = Vec::new();
-        for (number, line) in (1_usize..).zip(text.trim_start_matches('\u{feff}').lines()) {
+        for (number, line) in (1_usize..).zip(text.lines()) {
             let line = line.split('#').next().unwrap_or_default().trim();
             if line.is_empty() {
                 continue;

@@ -487,7 +487,10 @@ fn reads_utf_8_and_utf_16_files_with_byte_order_mark() {
     }
     std::fs::write(path("shoal.toml"), b"node = \"web-1\"\n# B\xfcro\n").expect("writes");
     let error = AgentConfig::load(&args).expect_err("a code page").to_string();
-    assert!(error.contains("shoal.toml: line 2 has the byte 0xFC") && error.contains("UTF-8"), "{error}");
+    assert!(
+        error.contains("shoal.toml: line 2 is not valid UTF-8") && error.contains("save the file as UTF-8"),
+        "{error}"
+    );
 }
 
 /// `every_setting.toml`, with the files that it names.

@@ -1,142 +1,128 @@
 //! Decodes text files as editors on different systems save them.
 //!
-//! All files that a user writes are read with [`read_text`]. It accepts UTF-8 and UTF-16, with or without a
-//! byte-order mark, and the line endings of all systems. It rejects files in an 8-bit code page and names the
-//! line, because code pages cannot be told apart and a wrong guess would silently change names.
+//! All files that a user writes are read with [`read_text`]. A byte-order mark selects UTF-8 or UTF-16, and a file
+//! without one is UTF-8. Nothing is guessed, because a wrong guess would silently change names.
 
-/// Why a file could not be decoded. The message names the line and the remedy, and quotes no text from the
-/// file.
+/// Why a file could not be decoded. The message names the cause and the remedy, and quotes no text from the file,
+/// which may be a secret. Lines count from 1.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EncodingError {
-    /// Neither UTF-8 nor UTF-16.
+    /// UTF-16 without a byte-order mark and UTF-32 can be valid UTF-8, but are full of NULs.
     #[error(
-        "line {line} has the byte 0x{byte:02X}, which is not UTF-8: expected UTF-8 or UTF-16, so save the file as \
-         UTF-8 (it seems to be in Windows-1252 or another 8-bit code page)"
+        "line {line} has a NUL character, so this is UTF-16 without a byte-order mark, UTF-32 or no text at all: save the \
+         file as UTF-8"
     )]
-    NotUnicode {
-        /// The line number, from 1.
-        line: usize,
-        /// The first invalid byte.
-        byte: u8,
-    },
-    /// UTF-16 with an unpaired surrogate or an odd number of bytes.
-    #[error("line {line} is not valid UTF-16: save the file as UTF-8")]
-    BrokenUtf16 {
-        /// The line number, from 1.
+    Nul {
+        /// The first line with a NUL.
         line: usize,
     },
-    /// UTF-32, recognized by its byte-order mark.
-    #[error("it is UTF-32: save the file as UTF-8")]
-    Utf32,
+    /// The bytes are invalid in the file's encoding.
+    #[error(
+        "line {line} is not valid {encoding}, so the file is damaged or in a code page such as Latin-1: save the file as \
+         UTF-8"
+    )]
+    Malformed {
+        /// The first invalid line.
+        line: usize,
+        /// The encoding that the byte-order mark or its absence has selected.
+        encoding: &'static str,
+    },
+    /// Parsers would not see a line end there, so a comment would swallow the lines after it.
+    #[error(
+        "line {line} has a carriage return without a line feed: save the file with LF or CRLF line endings"
+    )]
+    LoneCarriageReturn {
+        /// The first line with one.
+        line: usize,
+    },
 }
 
-/// Decodes a file in UTF-8 or UTF-16. Removes the byte-order mark and converts line endings to `\n`.
+/// Decodes a file. Removes the byte-order mark, and converts `\r\n` to `\n`.
 pub fn read_text(bytes: Vec<u8>) -> Result<String, EncodingError> {
-    let text = match bytes.as_slice() {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(EncodingError::Utf32),
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        // Without a byte-order mark, UTF-16 is recognized by a zero byte: files written by users begin with
-        // an ASCII character.
-        [first, 0, ..] if *first != 0 => utf16(&bytes, u16::from_le_bytes)?,
-        [0, second, ..] if *second != 0 => utf16(&bytes, u16::from_be_bytes)?,
-        _ => utf8(bytes)?,
-    };
-    Ok(with_line_feeds(text))
-}
-
-fn utf8(bytes: Vec<u8>) -> Result<String, EncodingError> {
-    let mut text = String::from_utf8(bytes).map_err(|error| {
-        let valid = error.utf8_error().valid_up_to();
-        let (before, after) = error.as_bytes().split_at(valid);
-        EncodingError::NotUnicode { line: line_after(before.iter().map(|b| char::from(*b))), byte: after[0] }
-    })?;
-    if text.starts_with('\u{feff}') {
-        text.drain(..'\u{feff}'.len_utf8());
+    let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
+    let text = text.replace("\r\n", "\n");
+    let line_of = |wanted: char| 1 + text.chars().take_while(|c| *c != wanted).filter(|c| *c == '\n').count();
+    if text.contains('\0') {
+        return Err(EncodingError::Nul { line: line_of('\0') });
+    }
+    if is_malformed {
+        return Err(EncodingError::Malformed {
+            line: line_of(char::REPLACEMENT_CHARACTER),
+            encoding: encoding.name(),
+        });
+    }
+    // A final one hides nothing. The shell's `$(cat FILE)` leaves it behind a token from Windows.
+    if text.trim_end().contains('\r') {
+        return Err(EncodingError::LoneCarriageReturn { line: line_of('\r') });
     }
     Ok(text)
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let mut text = String::with_capacity(bytes.len());
-    for c in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
-        let Ok(c) = c else { return Err(EncodingError::BrokenUtf16 { line: line_after(text.chars()) }) };
-        text.push(c);
-    }
-    if rest.is_empty() {
-        Ok(text)
-    } else {
-        Err(EncodingError::BrokenUtf16 { line: line_after(text.chars()) })
-    }
-}
-
-/// The number of the line that follows this text. `\r\n`, `\r` and `\n` each end one line.
-fn line_after(text: impl Iterator<Item = char>) -> usize {
-    let mut before = ' ';
-    let mut line = 1;
-    for c in text {
-        line += usize::from(c == '\r' || (c == '\n' && before != '\r'));
-        before = c;
-    }
-    line
-}
-
-/// Converts line endings to `\n`. A lone carriage return ends a line only if the file has no line feed, as on
-/// old Macs.
-fn with_line_feeds(text: String) -> String {
-    if !text.contains('\r') {
-        text
-    } else if text.contains('\n') {
-        text.replace("\r\n", "\n")
-    } else {
-        text.replace('\r', "\n")
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const TEXT: &str = "a = \"Büro 🦀\"\nb = 1\n";
+    const TEXT: &str = "a = 1\nb = \"Büro 🦀\"\n";
 
-    fn utf16_bytes(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
         text.encode_utf16().flat_map(bytes).collect()
     }
 
-    #[test]
-    fn reads_text_in_every_supported_encoding() {
-        let marked = format!("\u{feff}{TEXT}");
-        for (how, bytes) in [
-            ("UTF-8", TEXT.as_bytes().to_vec()),
-            ("with a mark", marked.clone().into_bytes()),
-            ("Windows", marked.replace('\n', "\r\n").into_bytes()),
-            ("old Mac", TEXT.replace('\n', "\r").into_bytes()),
-            ("UTF-16 LE", utf16_bytes(&marked, u16::to_le_bytes)),
-            ("UTF-16 BE", utf16_bytes(&marked, u16::to_be_bytes)),
-            ("UTF-16 LE without a mark", utf16_bytes(TEXT, u16::to_le_bytes)),
-            ("UTF-16 BE of Windows", utf16_bytes(&TEXT.replace('\n', "\r\n"), u16::to_be_bytes)),
-        ] {
-            assert_eq!(read_text(bytes).as_deref(), Ok(TEXT), "{how}");
-        }
-        assert_eq!(read_text(Vec::new()).as_deref(), Ok(""));
-        assert_eq!(read_text(b"a\rb\n".to_vec()).as_deref(), Ok("a\rb\n"));
+    fn utf32(text: &str, bytes: fn(u32) -> [u8; 4]) -> Vec<u8> {
+        text.chars().map(u32::from).flat_map(bytes).collect()
     }
 
     #[test]
-    fn rejects_8_bit_code_pages_and_names_the_line() {
-        for lines in ["\n", "\r\n", "\r"] {
-            let mut bytes = format!("a = 1{lines}# B").into_bytes();
-            bytes.extend([0xfc, b'r', b'o']);
-            let error = read_text(bytes).expect_err("Windows-1252").to_string();
-            assert!(
-                error.starts_with("line 2 has the byte 0xFC") && error.contains("save the file as UTF-8")
-            );
+    fn reads_files_as_editors_save_them() {
+        for text in [TEXT.to_owned(), TEXT.replace('\n', "\r\n")] {
+            let marked = format!("\u{feff}{text}");
+            for bytes in [
+                text.into_bytes(),
+                utf16(&marked, u16::to_le_bytes),
+                utf16(&marked, u16::to_be_bytes),
+                marked.into_bytes(),
+            ] {
+                assert_eq!(read_text(bytes.clone()).as_deref(), Ok(TEXT), "{bytes:x?}");
+            }
         }
-        let broken = [&utf16_bytes("\u{feff}a\nb", u16::to_le_bytes)[..], &[0x00, 0xd8]].concat();
-        assert_eq!(read_text(broken), Err(EncodingError::BrokenUtf16 { line: 2 }));
-        let odd = [&utf16_bytes("\u{feff}a", u16::to_le_bytes)[..], b"b"].concat();
-        assert_eq!(read_text(odd), Err(EncodingError::BrokenUtf16 { line: 1 }));
-        assert_eq!(read_text(vec![0xff, 0xfe, 0, 0, b'a', 0, 0, 0]), Err(EncodingError::Utf32));
+        for text in ["", "token\r", "\u{fffd}"] {
+            assert_eq!(read_text(text.into()).as_deref(), Ok(text));
+        }
+    }
+
+    #[test]
+    fn rejects_utf_16_without_a_byte_order_mark_and_utf_32() {
+        let marked = format!("\u{feff}{TEXT}");
+        for bytes in [
+            utf16(TEXT, u16::to_le_bytes),
+            utf16(TEXT, u16::to_be_bytes),
+            utf32(TEXT, u32::to_le_bytes),
+            utf32(TEXT, u32::to_be_bytes),
+            utf32(&marked, u32::to_le_bytes),
+            utf32(&marked, u32::to_be_bytes),
+        ] {
+            assert_eq!(read_text(bytes.clone()), Err(EncodingError::Nul { line: 1 }), "{bytes:x?}");
+        }
+        assert_eq!(read_text(b"a\nb\0".to_vec()), Err(EncodingError::Nul { line: 2 }));
+    }
+
+    #[test]
+    fn rejects_invalid_bytes_and_names_the_line() {
+        let valid = utf16("\u{feff}a\nb", u16::to_le_bytes);
+        for (bytes, encoding) in [
+            (b"a = 1\n# B\xfcro".to_vec(), "UTF-8"),
+            (b"\xef\xbb\xbfa = 1\r\n# B\xfcro".to_vec(), "UTF-8"),
+            ([&valid[..], &[0x00, 0xd8]].concat(), "UTF-16LE"),
+            ([&valid[..], b"c"].concat(), "UTF-16LE"),
+        ] {
+            assert_eq!(read_text(bytes), Err(EncodingError::Malformed { line: 2, encoding }));
+        }
+    }
+
+    #[test]
+    fn rejects_a_carriage_return_that_could_hide_a_line() {
+        for (text, line) in [("# a\rb = 1\r", 1), ("a = 1\r\n# b\rc = 1\n", 2)] {
+            assert_eq!(read_text(text.into()), Err(EncodingError::LoneCarriageReturn { line }));
+        }
     }
 }
