@@ -1,62 +1,14 @@
-//! Parses and formats durations in Go's notation, which clients send and expect.
-//!
-//! The grammar is that of Go's `time.ParseDuration`: a sign, then numbers with units, or a bare zero. Go
-//! rejects numbers of seconds without a unit, and so does this module.
+//! Durations as Consul's API has them: in Go's notation, signed, and limited to 64 bits of nanoseconds.
 
+use shoal_types::{format_duration, parse_signed_nanos};
 use std::time::Duration;
 
 /// Nanoseconds. They can be negative: callers may send that, and later checks report what is wrong with it.
 pub(crate) type Nanos = i64;
 
-const UNITS: [(&str, f64); 8] = [
-    ("ns", 1.0),
-    ("us", 1e3),
-    ("µs", 1e3),
-    ("μs", 1e3),
-    ("ms", 1e6),
-    ("s", 1e9),
-    ("m", 60e9),
-    ("h", 3_600e9),
-];
-
 /// Parses a duration such as `1m30s`, `1.5h`, `-2s` or `0`.
 pub(crate) fn parse(text: &str) -> Result<Nanos, String> {
-    let invalid = || format!("time: invalid duration {text:?}");
-    let (negative, mut rest) = match text.as_bytes().first() {
-        Some(b'-') => (true, &text[1..]),
-        Some(b'+') => (false, &text[1..]),
-        Some(_) | None => (false, text),
-    };
-    if rest == "0" {
-        return Ok(0);
-    }
-    if rest.is_empty() {
-        return Err(invalid());
-    }
-    let mut total = 0.0_f64;
-    while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let (number, tail) = rest.split_at(end);
-        if !number.contains(|c: char| c.is_ascii_digit()) {
-            return Err(invalid());
-        }
-        let value: f64 = number.parse().map_err(|_| invalid())?;
-        let end = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(end);
-        if unit.is_empty() {
-            return Err(format!("time: missing unit in duration {text:?}"));
-        }
-        let Some((_, scale)) = UNITS.iter().find(|(name, _)| *name == unit) else {
-            return Err(format!("time: unknown unit {unit:?} in duration {text:?}"));
-        };
-        total += value * scale;
-        rest = tail;
-    }
-    if total >= Nanos::MAX as f64 {
-        return Err(invalid());
-    }
-    let nanos = total.round() as Nanos;
-    Ok(if negative { -nanos } else { nanos })
+    Nanos::try_from(parse_signed_nanos(text)?).map_err(|_| format!("time: invalid duration {text:?}"))
 }
 
 /// Converts to a [`Duration`]. Negative values, which callers have already rejected, become zero.
@@ -67,31 +19,8 @@ pub(crate) fn to_std(nanos: Nanos) -> Duration {
 /// Formats a duration, for example as `1m30s`, `1.5s`, `250ms` or `0s`.
 pub(crate) fn format(nanos: Nanos) -> String {
     let sign = if nanos < 0 { "-" } else { "" };
-    let n = nanos.unsigned_abs();
-    let decimals = |value: u64, scale: u64| {
-        let (whole, part) = (value / scale, value % scale);
-        if part == 0 {
-            return whole.to_string();
-        }
-        let width = scale.ilog10() as usize;
-        let part = format!("{part:0width$}");
-        format!("{whole}.{}", part.trim_end_matches('0'))
-    };
-    let text = match n {
-        0 => "0s".to_owned(),
-        1..1_000 => format!("{n}ns"),
-        1_000..1_000_000 => format!("{}µs", decimals(n, 1_000)),
-        1_000_000..1_000_000_000 => format!("{}ms", decimals(n, 1_000_000)),
-        1_000_000_000.. => {
-            let (minutes, rest) = (n / 60_000_000_000, n % 60_000_000_000);
-            let seconds = decimals(rest, 1_000_000_000);
-            match (minutes / 60, minutes % 60) {
-                (0, 0) => format!("{seconds}s"),
-                (0, m) => format!("{m}m{seconds}s"),
-                (h, m) => format!("{h}h{m}m{seconds}s"),
-            }
-        }
-    };
+    // Terminals get ASCII, but Consul's API has Go's spelling.
+    let text = format_duration(Duration::from_nanos(nanos.unsigned_abs())).replace("us", "µs");
     format!("{sign}{text}")
 }
 

@@ -1,7 +1,7 @@
 //! The actions of the demonstration, and scripts of them.
 
 use super::shop::{DemoHost, DemoInstance, listed};
-use crate::client::parse_duration;
+use crate::model::parse_duration;
 use std::fmt;
 use std::time::Duration;
 

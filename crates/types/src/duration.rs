@@ -7,52 +7,55 @@ pub const DURATION_WANTED: &str = "a duration such as 10s, 1m30s or 500ms";
 /// `m` and `h`, one after the other (`1m30s`), or a bare `0`. Returns `None` for anything else, for negative
 /// values, and for values that a [`Duration`] cannot hold.
 pub fn parse_duration(text: &str) -> Option<Duration> {
-    if text == "0" {
-        return Some(Duration::ZERO);
+    let nanos = u128::try_from(parse_signed_nanos(text).ok()?).ok()?;
+    let seconds = u64::try_from(nanos / 1_000_000_000).ok()?;
+    let below = u32::try_from(nanos % 1_000_000_000).expect("a remainder of 10^9 fits in 32 bits");
+    Some(Duration::new(seconds, below))
+}
+
+/// Parses the notation of [`parse_duration`] into nanoseconds, and also accepts a minus sign. The errors have the
+/// wording of Go's `time.ParseDuration`, which Consul's API passes on.
+pub fn parse_signed_nanos(text: &str) -> Result<i128, String> {
+    let invalid = || format!("time: invalid duration {text:?}");
+    let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
+    let mut rest = text.strip_prefix(['+', '-']).unwrap_or(text);
+    if rest == "0" {
+        return Ok(0);
     }
-    let mut rest = text.strip_prefix('+').unwrap_or(text);
     if rest.is_empty() {
-        return None;
+        return Err(invalid());
     }
-    let mut nanos: u128 = 0;
+    let mut nanos: i128 = 0;
     while !rest.is_empty() {
-        let (whole, after) = digits(rest);
-        let (fraction, after) = after.strip_prefix('.').map_or(("", after), digits);
-        if whole.is_empty() && fraction.is_empty() {
-            return None;
+        let (value, after) = rest.split_at(rest.find(|c| !is_numeric(c)).unwrap_or(rest.len()));
+        let (whole, fraction) = value.split_once('.').unwrap_or((value, ""));
+        if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
+            return Err(invalid());
         }
-        let end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
-        let unit: u128 = match &after[..end] {
+        let (unit, after) = after.split_at(after.find(is_numeric).unwrap_or(after.len()));
+        let unit: i128 = match unit {
             "ns" => 1,
             "us" | "µs" | "μs" => 1_000,
             "ms" => 1_000_000,
             "s" => 1_000_000_000,
             "m" => 60_000_000_000,
             "h" => 3_600_000_000_000,
-            _ => return None,
+            "" => return Err(format!("time: missing unit in duration {text:?}")),
+            _ => return Err(format!("time: unknown unit {unit:?} in duration {text:?}")),
         };
-        nanos = nanos.checked_add(number(whole)?.checked_mul(unit)?)?.checked_add(part(fraction, unit)?)?;
-        rest = &after[end..];
+        nanos = scaled(whole, fraction, unit).and_then(|term| nanos.checked_add(term)).ok_or_else(invalid)?;
+        rest = after;
     }
-    let seconds = u64::try_from(nanos / 1_000_000_000).ok()?;
-    let below = u32::try_from(nanos % 1_000_000_000).expect("a remainder of 10^9 fits in 32 bits");
-    Some(Duration::new(seconds, below))
+    Ok(if text.starts_with('-') { -nanos } else { nanos })
 }
 
-fn digits(text: &str) -> (&str, &str) {
-    text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()))
-}
-
-fn number(digits: &str) -> Option<u128> {
-    if digits.is_empty() { Some(0) } else { digits.parse().ok() }
-}
-
-/// Returns `0.digits` of `unit`, truncated to whole nanoseconds.
-fn part(digits: &str, unit: u128) -> Option<u128> {
+/// Returns `whole.fraction` times `unit`, truncated to whole nanoseconds. `None` if that overflows.
+fn scaled(whole: &str, fraction: &str, unit: i128) -> Option<i128> {
+    let number = |digits: &str| if digits.is_empty() { Some(0) } else { digits.parse::<i128>().ok() };
     // 18 digits resolve less than a nanosecond of an hour. Many more would overflow.
-    let kept = &digits[..digits.len().min(18)];
-    let scale = 10_u128.pow(u32::try_from(kept.len()).ok()?);
-    Some(number(kept)? * unit / scale)
+    let fraction = &fraction[..fraction.len().min(18)];
+    let scale = 10_i128.pow(u32::try_from(fraction.len()).ok()?);
+    number(whole)?.checked_mul(unit)?.checked_add(number(fraction)? * unit / scale)
 }
 
 /// Formats a duration as Go does: `10s`, `1m30s`, `1.5s`, `250ms`, `0s`.

@@ -28,7 +28,7 @@ pub use diagnostics::{
     DiskFacts, Examination, JoinFacts, LinkFacts, LostAddress, ProcessFacts, RecordFacts, SocketFacts,
     StrangerFacts, TripFacts,
 };
-pub use duration::{DURATION_WANTED, format_duration, parse_duration};
+pub use duration::{DURATION_WANTED, format_duration, parse_duration, parse_signed_nanos};
 pub use health::{Health, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 #[cfg(feature = "admin")]
 pub use key::{KEY_BYTES, KEY_WANT, KeyId, KeyMaterial};

@@ -73,7 +73,7 @@ pub struct Heartbeat {
     pub(super) ttl: Option<Duration>,
 
     /// With -- CMD: how long to wait between draining the instance and signalling CMD [default: 0s]
-    #[arg(long, value_name = "DURATION", value_parser = args::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = args::duration_or_zero)]
     pub(super) drain: Option<Duration>,
 
     /// With -- CMD: the signal that stops CMD after the drain, such as QUIT for nginx [default: the one received]

@@ -1,11 +1,11 @@
 //! Flags and values that several commands share.
 
 use crate::client::{
-    CheckSpec, Client, LookupPurpose, Service, default_socket_path, default_socket_path_for, parse_duration,
+    CheckSpec, Client, LookupPurpose, Service, default_socket_path, default_socket_path_for,
 };
 use crate::console::failure::CliFailure;
 use crate::console::output::{Output, OutputFormat};
-use crate::model::{CheckStatus, OnAgentFailure};
+use crate::model::{CheckStatus, OnAgentFailure, parse_duration};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use std::ffi::OsString;
 use std::io::ErrorKind;
@@ -97,6 +97,10 @@ pub(in crate::cli) fn duration(text: &str) -> Result<Duration, String> {
         Some(duration) if !duration.is_zero() => Ok(duration),
         _ => Err("expected a duration above zero, such as 10s, 1m30s or 500ms".to_owned()),
     }
+}
+
+pub(in crate::cli) fn duration_or_zero(text: &str) -> Result<Duration, &'static str> {
+    parse_duration(text).ok_or("expected a duration such as 10s, 1m30s or 500ms")
 }
 
 pub(in crate::cli) fn status() -> impl TypedValueParser<Value = CheckStatus> {
@@ -269,6 +273,36 @@ impl CheckFlags {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use jiff::fmt::friendly::SpanParser;
+    use proptest::prelude::*;
+
+    #[test]
+    fn flags_accept_both_notations_of_durations() {
+        for (text, seconds) in [("0", 0), ("1.5h30m", 7_200), ("1m 30s", 90), ("2 minutes", 120)] {
+            assert_eq!(duration_or_zero(text), Ok(Duration::from_secs(seconds)), "{text}");
+            assert_eq!(duration(text).ok(), (seconds > 0).then(|| Duration::from_secs(seconds)), "{text}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(shoal_testkit::cases(2048))]
+
+        /// Where both notations accept a text, this also shows that they agree on its value.
+        #[test]
+        fn flags_and_settings_accept_the_union_of_both_notations(
+            text in r"[+-]?(0|([0-9]{0,4}([.,][0-9]{0,11})?(ns|us|µs|μs|ms|s|m|h| ?min| ?hours|d)(, | )?){1,3})"
+        ) {
+            let friendly = SpanParser::new().parse_unsigned_duration(&text).ok();
+            let go = crate::client::parse_duration(&text);
+            let parsed = parse_duration(&text);
+            prop_assert_eq!(parsed.is_some(), friendly.is_some() || go.is_some());
+            for expected in friendly.into_iter().chain(go) {
+                prop_assert_eq!(parsed, Some(expected));
+            }
+            prop_assert_eq!(duration_or_zero(&text).ok(), parsed);
+            prop_assert_eq!(duration(&text).ok(), parsed.filter(|parsed| !parsed.is_zero()));
+        }
+    }
 
     #[test]
     fn own_agent_takes_precedence_over_the_systems() {
