@@ -1,5 +1,6 @@
 //! IP networks in CIDR notation (RFC 4632).
 
+use ipnet::IpNet;
 use std::fmt;
 use std::net::IpAddr;
 
@@ -14,15 +15,14 @@ impl Subnet {
     /// Parses text such as `10.0.0.0/8`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (ip, bits) = text.split_once('/')?;
-        let (ip, bits): (IpAddr, u8) = (ip.parse().ok()?, bits.parse().ok()?);
-        let most = if ip.is_ipv4() { 32 } else { 128 };
-        (bits <= most).then_some(Self { ip, bits })
+        // `IpNet`'s own parser accepts `010.0.0.0`, which other programs read as octal, and rejects `/008`.
+        IpNet::new(ip.parse().ok()?, bits.parse().ok()?).ok().map(Self::from)
     }
 
     /// The network of this address alone.
     #[cfg(feature = "agent")]
-    pub(crate) const fn of_address(ip: IpAddr) -> Self {
-        Self { ip, bits: if ip.is_ipv4() { 32 } else { 128 } }
+    pub(crate) fn of_address(ip: IpAddr) -> Self {
+        IpNet::from(ip).into()
     }
 
     /// Also accepts a single address.
@@ -41,19 +41,54 @@ impl Subnet {
     }
 
     pub(crate) fn contains(self, ip: IpAddr) -> bool {
-        let (ip, network, length) = match (ip, self.ip) {
-            (IpAddr::V4(ip), IpAddr::V4(network)) => {
-                (u128::from(ip.to_bits()), u128::from(network.to_bits()), 32)
-            }
-            (IpAddr::V6(ip), IpAddr::V6(network)) => (ip.to_bits(), network.to_bits(), 128),
-            _ => return false,
-        };
-        (ip ^ network).checked_shr(length - u32::from(self.bits)).unwrap_or(0) == 0
+        IpNet::new(self.ip, self.bits).is_ok_and(|network| network.contains(&ip))
+    }
+}
+
+impl From<IpNet> for Subnet {
+    fn from(network: IpNet) -> Self {
+        Self { ip: network.addr(), bits: network.prefix_len() }
     }
 }
 
 impl fmt::Display for Subnet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.ip, self.bits)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_networks_and_addresses_into_the_form_of_callers() {
+        for (text, want) in [
+            ("10.1.2.3/8", Some("10.1.2.3/8")),
+            ("10.0.0.0/008", Some("10.0.0.0/8")),
+            ("10.0.0.1", Some("10.0.0.1/32")),
+            ("FD00::1", Some("fd00::1/128")),
+            ("::ffff:10.0.0.0/104", Some("10.0.0.0/8")),
+            ("::ffff:10.0.0.0/95", None),
+            ("010.0.0.0/8", None),
+            ("10.0.0.0/33", None),
+            ("::/129", None),
+        ] {
+            assert_eq!(Subnet::parse_or_address(text).map(|network| network.to_string()).as_deref(), want);
+        }
+    }
+
+    #[test]
+    fn contains_addresses_of_its_own_family_whatever_its_host_bits() {
+        for (network, ip, want) in [
+            ("10.1.2.3/8", "10.255.255.255", true),
+            ("10.1.2.3/8", "11.0.0.0", false),
+            ("0.0.0.0/0", "192.0.2.1", true),
+            ("::/0", "fd00::1", true),
+            ("::/0", "192.0.2.1", false),
+        ] {
+            let contains = Subnet::parse(network).expect("is valid").contains(ip.parse().expect("is valid"));
+            assert_eq!(contains, want, "{network} {ip}");
+        }
     }
 }

@@ -21,6 +21,7 @@ use crate::doctor::loopback;
 use crate::doctor::offline;
 use crate::doctor::resolver::ResolverFacts;
 use crate::model::{Examination, NetworkFacts, RestartForecast};
+use crate::screen::wrap_options;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -276,7 +277,11 @@ fn lines(finding: &DoctorFinding) -> Vec<String> {
     let DoctorFinding { name, severity, about, .. } = finding;
     let mut lines = vec![on_one_line(&format!("{}: {name}: {about}", severity.as_str().to_uppercase()))];
     for (word, text) in [("seen", &finding.seen), ("means", &finding.means)] {
-        for (n, part) in wrapped(&on_one_line(text), WIDTH - MARGIN).into_iter().enumerate() {
+        let text = on_one_line(text);
+        if text.is_empty() {
+            continue;
+        }
+        for (n, part) in textwrap::wrap(&text, wrap_options(WIDTH - MARGIN)).into_iter().enumerate() {
             let word = if n == 0 { word } else { "" };
             lines.push(format!("  {word:<5}  {part}"));
         }
@@ -284,21 +289,6 @@ fn lines(finding: &DoctorFinding) -> Vec<String> {
     // Repeated spaces stay, because they can be part of a quoted name.
     let words: Vec<String> = finding.remedy.split(' ').map(on_one_line).collect();
     lines.push(format!("  {:<5}  {}", "do", words.join(" ")));
-    lines
-}
-
-/// Breaks `text` between words into lines of at most `width` characters.
-fn wrapped(text: &str, width: usize) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split_whitespace() {
-        match lines.last_mut() {
-            Some(last) if last.chars().count() + 1 + word.chars().count() <= width => {
-                last.push(' ');
-                last.push_str(word);
-            }
-            _ => lines.push(word.to_owned()),
-        }
-    }
     lines
 }
 

@@ -4,6 +4,7 @@
 //! The line is only advice, in an error or from `shoal consul config`. Running it unasked would need a tool that the user may not have, and credentials
 //! in the line would have to be passed on.
 
+use crate::os::shell_word;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -34,7 +35,7 @@ impl ProviderLine {
 
     /// The flag with the value of `key`, if the line has one.
     fn flag(&self, flag: &str, key: &str) -> String {
-        self.get(key).map(|value| format!(" {flag} {}", quote(value))).unwrap_or_default()
+        self.get(key).map(|value| format!(" {flag} {}", shell_word(value))).unwrap_or_default()
     }
 }
 
@@ -79,7 +80,7 @@ fn aws(line: &ProviderLine) -> String {
         format!("Name={name},Values={value} Name=instance-state-name,Values=running")
     } else {
         let running = json!({"Name": "instance-state-name", "Values": ["running"]});
-        quote(&json!([{"Name": name, "Values": [value]}, running]).to_string())
+        shell_word(&json!([{"Name": name, "Values": [value]}, running]).to_string())
     };
     let address = match line.get("addr_type") {
         Some("public_v4") => "PublicIpAddress",
@@ -100,7 +101,7 @@ fn gce(line: &ProviderLine) -> String {
     let zone = line.get("zone_pattern").map(|pattern| ("zone.basename()".to_owned(), format!("({pattern})")));
     let terms =
         [tag, label, zone].into_iter().flatten().map(|(key, pattern)| format!(" AND {key}~\"^{pattern}$\""));
-    let filter = quote(&format!("status=RUNNING{}", terms.collect::<String>()));
+    let filter = shell_word(&format!("status=RUNNING{}", terms.collect::<String>()));
     let project = line.flag("--project", "project_name");
     format!(
         "gcloud compute instances list{project} --filter {filter} --format 'value(networkInterfaces[0].networkIP)'"
@@ -109,7 +110,7 @@ fn gce(line: &ProviderLine) -> String {
 
 fn azure(line: &ProviderLine) -> String {
     let (list, selected) = if line.get("vm_scale_set").is_some() {
-        let group = quote(&line.needed("resource_group"));
+        let group = shell_word(&line.needed("resource_group"));
         (
             format!("vmss nic list --resource-group {group}{}", line.flag("--vmss-name", "vm_scale_set")),
             String::new(),
@@ -126,7 +127,7 @@ fn azure(line: &ProviderLine) -> String {
             format!("?tags.{name}=='{}'", line.needed("tag_value").replace('\'', r"\'")),
         )
     };
-    let query = quote(&format!(
+    let query = shell_word(&format!(
         "[{selected}].ipConfigurations[] | [?privateIPAddressVersion=='IPv4'].privateIPAddress"
     ));
     format!("az {list}{} --query {query} --output tsv", line.flag("--subscription", "subscription_id"))
@@ -139,19 +140,7 @@ fn hetzner(line: &ProviderLine) -> String {
         return list + "ipv4";
     }
     // That column has the name of the network after each address.
-    format!("bash -o pipefail -c {}", quote(&format!("{list}private_net | cut -d' ' -f1")))
-}
-
-/// Makes `text` one word of a command. `shlex` can do that too, but breaks it into pieces that are hard to read.
-fn quote(text: &str) -> String {
-    if !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+@:,=".contains(c)) {
-        text.to_owned()
-    } else if !text.contains('\'') {
-        format!("'{text}'")
-    } else {
-        let escaped = |c: char| "\"\\$`".contains(c).then_some('\\').into_iter().chain([c]);
-        format!("\"{}\"", text.chars().flat_map(escaped).collect::<String>())
-    }
+    format!("bash -o pipefail -c {}", shell_word(&format!("{list}private_net | cut -d' ' -f1")))
 }
 
 #[cfg(test)]

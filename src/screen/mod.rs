@@ -6,7 +6,9 @@
 mod layout;
 mod style;
 mod terminal;
+mod wrap;
 
 pub(crate) use layout::{take_bottom, take_top};
 pub(crate) use style::{bold, dim, of_member, of_status};
 pub(crate) use terminal::{Screen, as_text, width};
+pub(crate) use wrap::wrap_options;

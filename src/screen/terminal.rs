@@ -1,4 +1,4 @@
-use ratatui::backend::{Backend, CrosstermBackend, TestBackend};
+use ratatui::backend::TestBackend;
 use ratatui::{DefaultTerminal, Frame, Terminal};
 use std::io::{self, IsTerminal};
 
@@ -36,9 +36,11 @@ impl Drop for Screen {
 
 /// Returns the width of the terminal in columns, if standard output is a terminal.
 pub(crate) fn width() -> Option<usize> {
-    let ask = || CrosstermBackend::new(io::stdout()).size();
-    let size = io::stdout().is_terminal().then(ask)?.ok()?;
-    Some(usize::from(size.width)).filter(|columns| *columns > 0)
+    if !io::stdout().is_terminal() {
+        return None;
+    }
+    let (columns, _rows) = crossterm::terminal::size().ok()?;
+    (columns > 0).then_some(usize::from(columns))
 }
 
 /// Draws on a terminal of the given size and returns the content as lines of text.

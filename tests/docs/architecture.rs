@@ -180,7 +180,7 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("plotters", &["sim/report/chart", "sim/report/palette.rs"]),
     ("minijinja", &["sim/report/html.rs", "follow/render/"]),
     ("ratatui", &["screen/", "cli/top/", "demo/view/"]),
-    ("crossterm", &["cli/top/", "demo/view/"]),
+    ("crossterm", &["screen/", "cli/top/", "demo/view/"]),
     (
         "rustls",
         &[

@@ -12,7 +12,7 @@ use crate::demo::script::MaintenanceTarget;
 use crate::demo::shop::{DemoHost, DemoInstance, SERVICES};
 use crate::demo::truth::DemoAgentState;
 use crate::model::CheckStatus;
-use crate::screen::{bold, dim, of_status, take_bottom, take_top};
+use crate::screen::{bold, dim, of_status, take_bottom, take_top, wrap_options};
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::style::{Modifier, Style};
@@ -209,13 +209,16 @@ fn story(frame: &mut Frame<'_>, area: Rect, board: &DemoModel) {
     let mut picture: Vec<Line<'static>> = Vec::new();
     // From the newest line backwards, as far as there is room.
     for line in board.lines().rev() {
-        let parts = wrapped(&line.text, width);
+        let parts = textwrap::wrap(&line.text, wrap_options(width));
         let mut shown: Vec<Line<'static>> = parts
             .into_iter()
             .enumerate()
             .map(|(n, part)| {
                 let margin = if n == 0 { format!("{:>7}  ", clock(line.at)) } else { " ".repeat(MARGIN) };
-                Line::from(vec![Span::styled(margin, dim()), Span::styled(part, style(line.tone))])
+                Line::from(vec![
+                    Span::styled(margin, dim()),
+                    Span::styled(part.into_owned(), style(line.tone)),
+                ])
             })
             .collect();
         shown.append(&mut picture);
@@ -226,23 +229,6 @@ fn story(frame: &mut Frame<'_>, area: Rect, board: &DemoModel) {
     }
     let skipped = picture.len().saturating_sub(room);
     lines(frame, area, picture.split_off(skipped));
-}
-
-/// Breaks a text between words into lines of at most `width` characters.
-fn wrapped(text: &str, width: usize) -> Vec<String> {
-    let mut lines: Vec<String> = vec![String::new()];
-    for word in text.split(' ') {
-        let last = lines.last_mut().expect("there is one");
-        if last.is_empty() {
-            last.push_str(word);
-        } else if last.chars().count() + 1 + word.chars().count() <= width {
-            last.push(' ');
-            last.push_str(word);
-        } else {
-            lines.push(word.to_owned());
-        }
-    }
-    lines
 }
 
 /// The first screen.
@@ -363,11 +349,5 @@ mod tests {
                 }
             }
         }
-    }
-
-    #[test]
-    fn breaks_long_lines_between_words() {
-        assert_eq!(wrapped("one two three", 7), ["one two", "three"]);
-        assert_eq!(wrapped("unbreakable", 4), ["unbreakable"]);
     }
 }

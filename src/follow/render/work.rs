@@ -12,6 +12,7 @@ use crate::edge::disk::disk;
 use crate::edge::task;
 use crate::follow::command_run::{Attention, CommandCapture, RunEnd, ShellCommand};
 use crate::follow::exit::describe_exit;
+use crate::os::shell_word;
 use nix::sys::signal::Signal;
 use std::collections::BTreeSet;
 use std::io;
@@ -434,7 +435,9 @@ pub(super) fn is_transient(error: &Error) -> bool {
     error.is_unreachable() || matches!(error, Error::Api { status: 429 | 500.., .. })
 }
 
-/// Quotes `path` as one shell word.
+/// Quotes `path` as one shell word, even if it needs no quotes: a command can use `{}` as a string in another language.
 fn quoted(path: &Path) -> String {
-    format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
+    let path = path.to_string_lossy();
+    let word = shell_word(&path);
+    if word == path { format!("'{word}'") } else { word }
 }

@@ -1,7 +1,10 @@
 //! Groups the commands in `shoal --help`, and fits all help texts to the terminal.
 
+use crate::screen::wrap_options;
 use clap::Command;
 use clap::builder::StyledStr;
+use textwrap::WordSeparator;
+use textwrap::core::Word;
 
 /// The width if nothing is known about the reader's terminal.
 const COLUMNS_DEFAULT: usize = 80;
@@ -163,29 +166,21 @@ fn example(line: &str, columns: usize) -> String {
         return line.to_owned();
     }
     let (indent, command) = line.split_at(line.len() - line.trim_start().len());
-    let mut words: Vec<String> = Vec::new();
-    for word in command.split(' ') {
-        match words.last_mut().filter(|last| last.matches('\'').count() % 2 == 1) {
-            Some(quoted) => *quoted = format!("{quoted} {word}"),
-            None => words.push(word.to_owned()),
-        }
-    }
-    let lines = lines_of(words.iter().map(String::as_str), columns - indent.len() - 4);
-    format!("{indent}{}", lines.join(&format!(" \\\n{indent}  ")))
+    let options = wrap_options(columns - indent.len() - 4).word_separator(WordSeparator::Custom(shell_words));
+    format!("{indent}{}", textwrap::wrap(command, options).join(&format!(" \\\n{indent}  ")))
+}
+
+/// Splits a command at the spaces outside single quotes.
+fn shell_words(command: &str) -> Box<dyn Iterator<Item = Word<'_>> + '_> {
+    let mut is_quoted = false;
+    let ends_word = move |c: char| {
+        is_quoted ^= c == '\'';
+        c == ' ' && !is_quoted
+    };
+    Box::new(command.split_inclusive(ends_word).map(Word::from))
 }
 
 /// Breaks a text into lines of `columns` characters, and indents all but the first.
 pub(super) fn wrapped(text: &str, columns: usize, indent: &str) -> String {
-    lines_of(text.split(' '), columns).join(&format!("\n{indent}"))
-}
-
-fn lines_of<'a>(words: impl Iterator<Item = &'a str>, columns: usize) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in words {
-        match lines.last_mut().filter(|last| last.len() + 1 + word.len() <= columns) {
-            Some(last) => *last = format!("{last} {word}"),
-            None => lines.push(word.to_owned()),
-        }
-    }
-    lines
+    textwrap::wrap(text, wrap_options(columns)).join(&format!("\n{indent}"))
 }
