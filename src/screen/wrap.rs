@@ -1,8 +1,11 @@
-use textwrap::{Options, WordSplitter};
+use textwrap::{Options, WordSeparator, WordSplitter};
 
 /// Makes `textwrap` break lines only at spaces, so that flags, paths and names can be copied whole.
 pub(crate) fn wrap_options(columns: usize) -> Options<'static> {
-    Options::new(columns).break_words(false).word_splitter(WordSplitter::NoHyphenation)
+    Options::new(columns)
+        .word_separator(WordSeparator::AsciiSpace)
+        .break_words(false)
+        .word_splitter(WordSplitter::NoHyphenation)
 }
 
 #[cfg(test)]
