@@ -51,7 +51,7 @@ use arc_swap::ArcSwap;
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use call::refusals::RefusalRecord;
-use consul::{forward, holders, relay};
+use consul::{forward, relay};
 use futures_util::future::{Either, Ready};
 use pipeline::counts;
 use reads::{clusters, rendered, topics};
@@ -211,8 +211,6 @@ pub(crate) struct App {
     /// Cache of rendered answers.
     rendered: rendered::Rendered,
     lanes: Arc<crate::edge::lanes::WorkLanes>,
-    /// The holders of earlier releases.
-    holders: holders::Holders,
     /// Unset only if a program serves an [`Api`] without an agent. It then behaves as in an earlier release.
     link: OnceLock<Arc<AgentLink>>,
     consul_presence: relay::ConsulPresence,
@@ -250,7 +248,6 @@ impl App {
             log_streams,
             rendered: rendered::Rendered::default(),
             lanes: Arc::default(),
-            holders: holders::Holders::default(),
             consul_presence: relay::ConsulPresence::default(),
             clusters: clusters::Clusters::default(),
             xds: xds::XdsState::default(),

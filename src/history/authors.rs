@@ -95,7 +95,6 @@ impl ChangeTarget {
             HolderCommand::Release(number) | HolderCommand::Crash(number) => {
                 held(*number).map(Self::Instance)
             }
-            HolderCommand::Legacy(command) => Some(Self::of_command(command)),
         }
     }
 

@@ -3,7 +3,6 @@
 //! Each request becomes a command for the agent's loop. The answer follows the reply of the loop. At that
 //! time the change is durable, and visible on this host.
 
-use super::holders::InstanceHolder;
 use super::relay::{copy_of, relay, relay_check_removal, relay_heartbeat, shortened};
 use crate::api::access;
 use crate::api::access::policy::Permission;
@@ -15,12 +14,10 @@ use crate::definition::file::is_script;
 use crate::definition::relayed::RelayedChange;
 use crate::definition::{check_registration, check_update, make_ids_unique, service_registration};
 use crate::model::{
-    CheckDefinition, CheckId, CheckStatus, HolderCommand, InstanceId, LocalCommand, LocalError,
-    ServiceDefinition,
+    CheckDefinition, CheckId, CheckStatus, InstanceId, LocalCommand, LocalError, ServiceDefinition,
 };
 use crate::request::{Request, RequestError};
 use http::StatusCode;
-use std::str::FromStr;
 
 /// The warning for a withdrawal that was applied without the disk.
 pub(crate) fn not_saved(reason: &str) -> String {
@@ -30,10 +27,6 @@ pub(crate) fn not_saved(reason: &str) -> String {
 impl Call {
     async fn command(&self, command: LocalCommand) -> HandlerResult {
         self.note_provider_of(&command);
-        if self.app.link.get().is_some() && self.holder()?.is_some() {
-            let response = self.ask_for_holder(HolderCommand::Legacy(command)).await?;
-            return Ok(with_warning(done(), response.unsaved.as_deref().map(not_saved)));
-        }
         match self.ask(|reply| Request::Local(command, reply)).await? {
             Ok(()) => Ok(done()),
             Err(RequestError::NotKept(reason)) => Ok(with_warning(done(), Some(not_saved(&reason)))),
@@ -147,27 +140,17 @@ impl Call {
         }
     }
 
-    /// The command that keeps an instance alive. See `holders`.
-    fn holder(&self) -> Result<Option<InstanceHolder>, Failure> {
-        let port = self.number("holder-port", "a port")?;
-        Ok(self.number("holder", "a whole number")?.map(|number| InstanceHolder { number, port }))
-    }
-
-    fn number<T: FromStr>(&self, name: &str, expected: &str) -> Result<Option<T>, Failure> {
-        match self.query.get(name) {
-            "" => Ok(None),
-            text => text.parse().map(Some).map_err(|_| {
-                Failure::bad(format!("Invalid value for {name}: {text:?}: expected {expected}"))
-            }),
+    /// Rejects the parameters that would change a write's meaning, and that this agent does not implement.
+    fn check_parameters(&self) -> Result<(), Failure> {
+        check_tenancy(&self.query, &self.headers)?;
+        // If these were ignored, a process that exits would deregister the instance of its successor.
+        match ["holder", "holder-port", "take-over"].into_iter().find(|name| self.query.has(name)) {
+            Some(name) => Err(Failure::bad(format!(
+                "Invalid query parameter: {name:?} - expected a claim at /v1/shoal/holders instead; upgrade the \
+                 client library or the shoal program that sent this request, and restart its process"
+            ))),
+            None => Ok(()),
         }
-    }
-
-    fn port_of(&self, id: &InstanceId) -> Option<u16> {
-        self.app.view.load().local().services.get(id).map(|service| service.port)
-    }
-
-    fn tenancy(&self) -> Result<(), Failure> {
-        check_tenancy(&self.query, &self.headers)
     }
 }
 
@@ -190,61 +173,36 @@ impl Call {
     }
 }
 
-fn held_by_others(id: &str) -> Failure {
-    let text = format!("Another command keeps service {id:?} alive, so nothing was changed");
-    Failure::new(StatusCode::CONFLICT, text)
-}
-
 pub(crate) async fn register_service(mut call: Call) -> HandlerResult {
-    call.tenancy()?;
+    call.check_parameters()?;
     let body = call.body().await?;
     let mut definition = Box::new(service_registration(&body)?);
     make_ids_unique(&mut definition, call.app.view.load().local());
     definition.checks.iter().try_for_each(|check| call.admits(check))?;
     call.may_register(&definition, None)?;
-    let is_set = |name| call.query.has(name) && parse_bool(call.query.get(name)).unwrap_or(true);
-    let replace_existing_checks = is_set("replace-existing-checks");
+    let replace = "replace-existing-checks";
+    let replace_existing_checks =
+        call.query.has(replace) && parse_bool(call.query.get(replace)).unwrap_or(true);
     let id = definition.service.id.clone();
-    let held = call.holder()?.map(|holder| (holder, definition.checks.clone()));
-    if let Some((holder, checks)) = &held {
-        if is_set("take-over") {
-            call.app.holders.forget(&id);
-        }
-        // The instance does not have the holder's port yet, and its former holder must not remove it meanwhile.
-        let holder = InstanceHolder { port: None, ..*holder };
-        checks.iter().for_each(|check| call.app.holders.record_heartbeat(holder, check));
-    }
     let warnings = call.app.registration_warnings(&definition);
     let name = definition.service.name.clone();
     let command = LocalCommand::RegisterService { definition, replace_existing_checks };
-    let outcome = call.change("register service", id.as_str(), command).await;
-    if outcome.is_ok() {
-        call.app.refusals.note_registered(name.as_str());
-    }
-    if let Some((holder, checks)) = &held {
-        checks.iter().for_each(|check| call.app.holders.record_heartbeat(*holder, check));
-    }
-    Ok(with_warning(outcome?, warnings))
+    let outcome = call.change("register service", id.as_str(), command).await?;
+    call.app.refusals.note_registered(name.as_str());
+    Ok(with_warning(outcome, warnings))
 }
 
 pub(crate) async fn deregister_service(call: Call) -> HandlerResult {
-    call.tenancy()?;
-    if call.holder()?.is_none()
-        && let Some(relayed) = relay(&call, RelayedChange::Deregister).await
-    {
+    call.check_parameters()?;
+    if let Some(relayed) = relay(&call, RelayedChange::Deregister).await {
         return relayed;
     }
     let id = call.service_id()?;
-    if let Some(holder) = call.holder()?
-        && call.app.holders.leave(&id, call.port_of(&id), holder)
-    {
-        return Err(held_by_others(&call.id));
-    }
     call.change("deregister service", &call.id, LocalCommand::DeregisterService(id)).await
 }
 
 pub(crate) async fn register_check(mut call: Call) -> HandlerResult {
-    call.tenancy()?;
+    call.check_parameters()?;
     let body = call.body().await?;
     let definition = Box::new(check_registration(&body)?);
     call.admits(&definition)?;
@@ -267,10 +225,8 @@ pub(crate) async fn register_check(mut call: Call) -> HandlerResult {
 }
 
 pub(crate) async fn deregister_check(call: Call) -> HandlerResult {
-    call.tenancy()?;
-    if call.holder()?.is_none()
-        && let Some(relayed) = relay_check_removal(&call).await
-    {
+    call.check_parameters()?;
+    if let Some(relayed) = relay_check_removal(&call).await {
         return relayed;
     }
     let id = call.check_id()?;
@@ -279,7 +235,7 @@ pub(crate) async fn deregister_check(call: Call) -> HandlerResult {
 
 /// Handles `pass`, `warn` and `fail`. The parameter `note` becomes the output.
 pub(crate) async fn heartbeat(call: Call, status: CheckStatus) -> HandlerResult {
-    call.tenancy()?;
+    call.check_parameters()?;
     let output = call.query.get("note").to_owned();
     relay_heartbeat(&call, status, &output)?;
     let id = call.check_id()?;
@@ -300,48 +256,35 @@ fn hint_for_instance_id(call: &Call, id: &CheckId) -> impl FnOnce(Failure) -> Fa
 }
 
 pub(crate) async fn update_check(mut call: Call) -> HandlerResult {
-    call.tenancy()?;
+    call.check_parameters()?;
     let body = call.body().await?;
     let command = check_update(&call.id, &body)?;
     if let LocalCommand::UpdateCheck { status, output, .. } = &command {
         relay_heartbeat(&call, *status, output)?;
     }
     let id = call.check_id()?;
-    if let Some(holder) = call.holder()?
-        && let Some(check) = call.app.view.load().local().checks.get(&id)
-    {
-        call.app.holders.record_heartbeat(holder, &check.definition);
-    }
     let hint = hint_for_instance_id(&call, &id);
     call.command(command).await.map_err(hint)
 }
 
 pub(crate) async fn service_maintenance(call: Call) -> HandlerResult {
-    call.tenancy()?;
+    call.check_parameters()?;
     if call.id.is_empty() {
         return Err(Failure::bad("Missing service ID"));
     }
     let enable = call.enable()?;
     let change = RelayedChange::Maintenance { enable, reason: shortened(call.query.get("reason")) };
-    if call.holder()?.is_none()
-        && let Some(relayed) = relay(&call, change).await
-    {
+    if let Some(relayed) = relay(&call, change).await {
         return relayed;
     }
     let id = call.service_id()?;
-    if enable
-        && let Some(holder) = call.holder()?
-        && call.app.holders.has_others(&id, call.port_of(&id), holder)
-    {
-        return Err(held_by_others(&call.id));
-    }
     let reason = call.query.get("reason").to_owned();
     let what = if enable { "drain service" } else { "end draining service" };
     call.change(what, &call.id, LocalCommand::ServiceMaintenance { id, enable, reason }).await
 }
 
 pub(crate) async fn node_maintenance(call: Call) -> HandlerResult {
-    call.tenancy()?;
+    call.check_parameters()?;
     let enable = call.enable()?;
     let reason = call.query.get("reason").to_owned();
     call.command(LocalCommand::NodeMaintenance { enable, reason }).await

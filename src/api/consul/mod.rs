@@ -7,7 +7,6 @@ pub(super) mod coordinate;
 pub(super) mod event;
 pub(super) mod forward;
 pub(super) mod health;
-pub(super) mod holders;
 pub(super) mod local_reads;
 pub(super) mod local_writes;
 pub(super) mod monitor;

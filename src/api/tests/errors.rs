@@ -502,6 +502,32 @@ async fn exceeded_limits_are_400_and_shutdown_is_503() {
 }
 
 #[tokio::test]
+async fn writes_that_name_a_holder_are_refused_and_change_nothing() {
+    let world = World::new();
+    world.register(r#"{"Name":"web","Port":80,"Check":{"TTL":"10s"}}"#).await;
+    let before = world.context.view.load().local().clone();
+    let writes = [
+        ("service/register?", r#"{"Name":"web","Port":81}"#),
+        ("service/deregister/web?", ""),
+        ("service/maintenance/web?enable=true&", ""),
+        ("check/register?", r#"{"Name":"disk","TTL":"10s"}"#),
+        ("check/deregister/service:web?", ""),
+        ("check/update/service:web?", r#"{"Status":"passing"}"#),
+        ("check/pass/service:web?", ""),
+        ("maintenance?enable=true&", ""),
+    ];
+    for (path, body) in writes {
+        for parameter in ["holder", "holder-port", "take-over"] {
+            let answer = world.put(&format!("/v1/agent/{path}{parameter}=7"), body).await;
+            assert_eq!(answer.status, 400, "{path}{parameter}");
+            assert!(answer.body.contains(&format!("{parameter:?}")), "{}", answer.body);
+            assert!(answer.body.contains("upgrade the client library"), "{}", answer.body);
+        }
+    }
+    assert_eq!(*world.context.view.load().local(), before);
+}
+
+#[tokio::test]
 async fn stopped_agent_answers_503() {
     let mut world = World::new();
     let (requests, received) = tokio::sync::mpsc::channel(1);

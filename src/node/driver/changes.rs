@@ -24,7 +24,7 @@ pub(super) fn confirm(
             log_holder(&command, before, agent);
             let claim_response = match &command {
                 HolderCommand::Claim(claim) => holders::claim_response(agent.local(), claim),
-                HolderCommand::Release(_) | HolderCommand::Crash(_) | HolderCommand::Legacy(_) => None,
+                HolderCommand::Release(_) | HolderCommand::Crash(_) => None,
             };
             answer_later(reply, Ok(HolderResponse { claim_response, unsaved }))
         }
@@ -34,7 +34,6 @@ pub(super) fn confirm(
 fn log_holder(command: &HolderCommand, before: &LocalState, agent: &Agent) {
     let after = agent.local();
     match command {
-        HolderCommand::Legacy(command) => log_applied(command, agent),
         HolderCommand::Claim(claim) => {
             let Some((id, facts)) = after.fact_table().of_holder(claim.number) else { return };
             let (service, port) = (&facts.last.name, claim.service.service.port);

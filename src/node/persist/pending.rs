@@ -63,7 +63,6 @@ impl PendingCommand {
 
     pub(in crate::node) fn of_holder(request: HolderRequest, state: &LocalState) -> Self {
         let need = match &request.command {
-            HolderCommand::Legacy(command) => DiskNeed::of(command),
             HolderCommand::Claim(claim) if holders::is_heartbeat(state, claim) => DiskNeed::Never,
             // A server has to be able to restart on a host whose disk is full.
             HolderCommand::Claim(claim) if !holders::is_for_known_instance(state, claim) => DiskNeed::Always,

@@ -1,8 +1,7 @@
 //! What holders ask of their agent, and what it tells them.
 
 use super::{
-    CheckStatus, DismissalCause, HolderPhase, InstanceId, LocalCommand, LocalError, ServiceDefinition,
-    ServiceName,
+    CheckStatus, DismissalCause, HolderPhase, InstanceId, LocalError, ServiceDefinition, ServiceName,
 };
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -16,8 +15,6 @@ pub enum HolderCommand {
     Release(u64),
     /// The same for a process that has failed, so that its service does not count as deregistered.
     Crash(u64),
-    /// A request of a client of an earlier release that names a holder.
-    Legacy(LocalCommand),
 }
 
 /// Everything about a holder. Each heartbeat repeats it, so an agent that has lost its state needs nothing else.
@@ -52,8 +49,7 @@ pub struct HolderClaim {
 }
 
 impl HolderClaim {
-    /// Makes its weights override the definition's even if they are the default, which released clients send unasked.
-    #[doc(hidden)]
+    /// Makes its weights override the definition's even if they are the default, which clients send unasked.
     pub fn insist_on_weights(&mut self) {
         self.service.service.extensions.insert(OWN_WEIGHTS_FIELD, Vec::new());
     }

@@ -98,7 +98,6 @@ pub(crate) fn dry_run_holder(
             validate(&after)?;
             validate(&local::holders::showing(&after, claim.number, now))?;
         }
-        HolderCommand::Legacy(_) => validate(&after)?,
         HolderCommand::Claim(_) | HolderCommand::Release(_) | HolderCommand::Crash(_) => {}
     }
     Ok(after)

@@ -3,7 +3,7 @@
 //! The same command finds its instance again by address and port. Otherwise it gets the id NAME, or NAME-PORT if
 //! another instance needs that one.
 
-use super::legacy::facts_of;
+use super::stand_in::facts_of;
 use crate::core::local::ttl_of;
 use crate::model::{
     HolderClaim, HolderError, HolderPhase, InstanceFacts, InstanceId, LocalState, ServiceName, ServiceRecord,

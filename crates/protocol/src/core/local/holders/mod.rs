@@ -16,8 +16,8 @@
 
 mod choice;
 mod derive;
-mod legacy;
 mod operator;
+mod stand_in;
 
 pub(super) use operator::{after_result, apply_to_held, dismiss};
 
@@ -37,7 +37,7 @@ const HOLDERS_MAX: usize = 256;
 const TTL: Duration = Duration::from_secs(10);
 /// The default of [`Holder::removed_after`].
 const REMOVED_AFTER: Duration = Duration::from_secs(3_600);
-/// The maintenance reason of an instance whose holder drains. Clients of earlier releases recognise a drain by it.
+/// The maintenance reason of an instance whose holder drains. It tells a drain from an operator's maintenance.
 pub(in crate::core) const DRAIN_REASON: &str = "the command is being stopped";
 /// Begins the id of the check that is critical until a holder is ready: `_start:ID:PORT`.
 const START_PREFIX: &str = "_start:";
@@ -49,7 +49,6 @@ pub fn apply(state: &mut LocalState, command: &HolderCommand, now: Instant) -> R
         HolderCommand::Claim(claim) => take_claim(&mut after, claim, now)?,
         HolderCommand::Release(number) => release(&mut after, *number, false, now),
         HolderCommand::Crash(number) => release(&mut after, *number, true, now),
-        HolderCommand::Legacy(command) => legacy::apply(&mut after, command, now)?,
     }
     *state = after;
     Ok(())
@@ -228,7 +227,7 @@ fn admit(
         files::revive(state, &id, now);
     }
     let service = &claim.service.service;
-    let known = legacy::facts_of(state, &id);
+    let known = stand_in::facts_of(state, &id);
     let mut facts = known.unwrap_or_else(|| InstanceFacts::new(Arc::new(service.clone())));
     let live = facts.holders.iter().filter(|holder| holder.is_live());
     let described = live.filter_map(|holder| Some(&holder.description.as_ref()?.service));
@@ -267,7 +266,7 @@ fn admit(
         may_have(state, &derive::relabelled(check, &id))?;
     }
     if claim.receipt.is_some() {
-        legacy::forget_stand_in(&mut facts, &holder);
+        stand_in::forget_stand_in(&mut facts, &holder);
     }
     facts.newest = facts.newest.max(order);
     facts.holders.push(holder);

@@ -4,12 +4,11 @@
 //! them.
 
 use super::derive::{CheckResults, RESERVE_PREFIX, own_checks, rebuild, rebuild_with, results_of};
-use super::{DRAIN_REASON, START_PREFIX, legacy};
+use super::{START_PREFIX, stand_in};
 use crate::core::local::{SERVICE_REASON, apply_to_unheld, put_check, remove_check, ttl_of};
 use crate::model::{
-    CheckId, CheckKind, CheckStatus, Dismissal, DismissalCause, EntryKey, FileDefinitions, HolderPhase,
-    InstanceFacts, InstanceId, Instant, LocalCommand, LocalError, LocalState, SERVICE_MAINTENANCE_PREFIX,
-    truncate_output,
+    CheckId, CheckKind, CheckStatus, Dismissal, DismissalCause, EntryKey, FileDefinitions, InstanceFacts,
+    InstanceId, Instant, LocalCommand, LocalError, LocalState, SERVICE_MAINTENANCE_PREFIX, truncate_output,
 };
 use std::sync::Arc;
 
@@ -38,7 +37,6 @@ pub(in crate::core::local) fn apply_to_held(
         LocalCommand::ServiceMaintenance { id, enable, reason } => {
             let (id, mut facts) = held(id)?;
             match (enable, reason.as_str()) {
-                (true, DRAIN_REASON) => legacy::set_phase(&mut facts, HolderPhase::Draining),
                 (true, "") => facts.maintenance = Some(SERVICE_REASON.to_owned()),
                 (true, reason) => facts.maintenance = Some(reason.to_owned()),
                 (false, _) => facts.maintenance = None,
@@ -47,14 +45,6 @@ pub(in crate::core::local) fn apply_to_held(
             Ok(())
         }
         LocalCommand::UpdateCheck { id: check, status, output } => {
-            if let Some((id, port)) = start_check_of(check) {
-                let (id, mut facts) = held(&id)?;
-                if !legacy::take_start(&mut facts, port, *status) {
-                    return None;
-                }
-                rebuild(state, &id, facts, now);
-                return Some(Ok(()));
-            }
             let (id, mut facts) = held(&instance_of(state, check)?)?;
             let shown = facts.shown.filter(|_| gets_heartbeats(state, &id, &facts, check));
             match shown.and_then(|(number, _)| facts.holder_mut(number)) {
@@ -90,7 +80,7 @@ fn maintenance_missing_from(state: &LocalState, files: &FileDefinitions) -> Vec<
         .filter(|id| state.from_files.contains(&EntryKey::Service(id.clone())))
         .filter(|id| state.fact_table().get(id.as_str()).is_none())
         .filter(|id| files.services.iter().all(|it| it.service.id != *id))
-        .filter_map(|id| legacy::facts_of(state, &id).map(|facts| (id, facts)))
+        .filter_map(|id| stand_in::facts_of(state, &id).map(|facts| (id, facts)))
         .collect()
 }
 
@@ -129,19 +119,11 @@ fn instance_of(state: &LocalState, check: &CheckId) -> Option<InstanceId> {
     Some(holder.and_then(|number| state.fact_table().of_holder(number)).map_or(owner, |(id, _)| id).clone())
 }
 
-/// The instance and port in the id of a start check.
-fn start_check_of(check: &CheckId) -> Option<(InstanceId, u16)> {
-    let (id, port) = check.as_str().strip_prefix(START_PREFIX)?.rsplit_once(':')?;
-    Some((InstanceId::new(id).ok()?, port.parse().ok()?))
-}
-
 /// Whether a check shows the heartbeats of the instance's holder.
-pub(super) fn gets_heartbeats(
-    state: &LocalState,
-    id: &InstanceId,
-    facts: &InstanceFacts,
-    check: &CheckId,
-) -> bool {
+fn gets_heartbeats(state: &LocalState, id: &InstanceId, facts: &InstanceFacts, check: &CheckId) -> bool {
+    if check.as_str().starts_with(START_PREFIX) {
+        return false;
+    }
     match facts.definition {
         Some(_) => own_checks(state, id, facts)
             .any(|it| it.definition.id == *check && ttl_of(&it.definition).is_some()),
