@@ -141,8 +141,7 @@ mod pools;
 #[cfg(feature = "agent")]
 mod registrar;
 #[cfg(feature = "node")]
-#[doc(hidden)]
-pub mod request;
+mod request;
 #[cfg(feature = "agent")]
 mod responses;
 #[cfg(all(feature = "agent", target_os = "linux"))]

@@ -54,11 +54,11 @@ pub enum RequestError {
 }
 
 /// Where to send the answer.
-pub type Reply<T> = oneshot::Sender<Result<T, RequestError>>;
+pub(crate) type Reply<T> = oneshot::Sender<Result<T, RequestError>>;
 
 /// A request to the agent's loop.
 #[derive(Debug)]
-pub enum Request {
+pub(crate) enum Request {
     /// Changes this host's registrations. Answered when the change is durable, and visible on this host.
     Local(LocalCommand, Reply<()>),
     /// Joins the cluster through these `HOST[:PORT]` addresses. Answers with the number of live members after
@@ -96,12 +96,9 @@ pub enum Request {
     Links(Reply<Vec<LinkCounts>>),
     /// Reloads the configuration files.
     Reload(Reply<()>),
-}
-
-/// A request to the loop that only this crate can make. New requests go here, because [`Request`] cannot get a variant.
-#[derive(Debug)]
-pub(crate) enum InternalRequest {
+    /// Claims or releases an instance of this host.
     Holder(HolderRequest),
+    /// Tells the loop that a registrar runs.
     Report(RegistrarReport),
     /// Lets the agent go on without the hosts that have not responded since its start.
     StopWaiting(Reply<()>),

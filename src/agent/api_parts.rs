@@ -1,10 +1,10 @@
 //! Builds the API of an agent from its parts.
 
 use crate::api::access::Access;
-use crate::api::request::Request;
 use crate::api::{Api, Context, Limits, LogFeed, MoreMetrics, StaticInfo};
 use crate::core::Settings;
 use crate::model::{Generation, NodeId, NodeName};
+use crate::request::Request;
 use crate::view::ViewReader;
 use std::net::SocketAddr;
 use std::sync::Arc;

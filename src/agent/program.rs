@@ -19,7 +19,6 @@ use crate::model::Instant;
 use crate::node::host::advertise_metrics;
 use crate::node::start::ReadyNode;
 use crate::node::{NodeProgram, StepScope, Steps};
-use crate::request::InternalRequest;
 use crate::request::{Reply, Request, RequestError};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -87,12 +86,7 @@ impl AgentProgram {
         node: &ReadyNode,
         runtime: &Handle,
     ) -> Self {
-        let reloader = Reloader {
-            live,
-            steps: node.steps(),
-            requests: node.requests.downgrade(),
-            internal_requests: node.internal_requests.downgrade(),
-        };
+        let reloader = Reloader { live, steps: node.steps(), requests: node.requests.downgrade() };
         reloader.live().render_templates();
         runtime.spawn(task::inherit(reloader.clone().retry_templates()));
         Self {
@@ -181,7 +175,6 @@ struct Reloader {
     steps: Steps,
     /// Weak, so that the channel closes when all callers are gone.
     requests: mpsc::WeakSender<Request>,
-    internal_requests: mpsc::WeakSender<InternalRequest>,
 }
 
 impl Reloader {
@@ -245,10 +238,10 @@ impl Reloader {
 
     async fn apply_protection(&self) -> Result<(), RequestError> {
         let (reply, answer) = oneshot::channel();
-        let requests = self.internal_requests.upgrade().ok_or(RequestError::ShuttingDown)?;
+        let requests = self.requests.upgrade().ok_or(RequestError::ShuttingDown)?;
         let slot = requests.reserve().await.map_err(|_| RequestError::ShuttingDown)?;
         // Under the lock, so that the rules of a concurrent reload cannot overtake later ones.
-        slot.send(InternalRequest::Protect(Arc::clone(self.live().config.protection()), reply));
+        slot.send(Request::Protect(Arc::clone(self.live().config.protection()), reply));
         answer.await.map_err(|_| RequestError::ShuttingDown)?
     }
 }

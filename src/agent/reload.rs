@@ -7,13 +7,13 @@
 
 use super::config::{AgentConfig, Definitions, REQUIRE_TOKEN, Remark, SettingEffect};
 use super::program::Live;
-use crate::api::request::RequestError;
 use crate::core::{Agent, Keyring, local};
 use crate::model::{
     InstanceId, Instant, KeyId, KeyMaterial, KeyringCommand, LocalCommand, LocalError, LocalState,
     PreparedQuery,
 };
 use crate::node::{keys, warn_of_loopback};
+use crate::request::RequestError;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -172,7 +172,6 @@ fn link(node: &ReadyNode, live: &Arc<Mutex<Live>>, callers: &AgentCallers) -> Ag
     // Only now, so that the configuration overrides whatever the builder of the API has set.
     live.update_api();
     AgentLink {
-        requests: node.internal_requests.clone(),
         key_status: Arc::clone(&node.key_status),
         network_facts: node.network_facts(),
         reloaded: Arc::clone(&live.reloaded),
@@ -278,7 +277,7 @@ impl Running {
     }
 
     /// Sends requests to the driver loop. The channel is closed once the agent has ended.
-    pub const fn requests(&self) -> &mpsc::Sender<Request> {
+    pub(crate) const fn requests(&self) -> &mpsc::Sender<Request> {
         &self.node.requests
     }
 

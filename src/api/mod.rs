@@ -1,7 +1,7 @@
 //! The HTTP API: Consul's dialect and Shoal's own endpoints. Over HTTP/2 it answers gRPC clients and Envoy (`xds`).
 //!
 //! This module defines paths, parameters, JSON formats, headers and error texts. It answers reads from the
-//! view, without the agent's loop. It sends changes to the loop as a [`request::Request`], and answers the
+//! view, without the agent's loop. It sends changes to the loop as a [`Request`], and answers the
 //! caller after the loop has replied. The agent owns the sockets and serves [`Api`] on them. The core decides
 //! everything about membership and the catalog.
 //!
@@ -30,7 +30,6 @@ mod tests;
 mod ui;
 mod xds;
 
-pub use crate::request;
 pub(crate) use call::certificates::WatchedCertificates;
 pub(crate) use consul::forward::ConsulServers;
 pub use consul::monitor::{LogFeed, LogStyle};
@@ -45,6 +44,7 @@ use crate::callers::{CallerRecorder, CallerSurveyor};
 use crate::clusters::ClusterReader;
 use crate::model::{NodeId, NodeName};
 use crate::pools::{FairPool, PoolMeters, PoolName};
+use crate::request::{KeyStatus, Request, SharedKeyStatus, SharedNetworkFacts};
 use crate::view::{Exposition, ViewReader};
 use access::Access;
 use arc_swap::ArcSwap;
@@ -55,7 +55,6 @@ use consul::{forward, relay};
 use futures_util::future::{Either, Ready};
 use pipeline::counts;
 use reads::{clusters, rendered, topics};
-use request::{InternalRequest, KeyStatus, Request, SharedKeyStatus, SharedNetworkFacts};
 use shoal::diagnostics;
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -180,7 +179,6 @@ pub(crate) struct ReloadedParts {
 
 /// What the API gets from its agent beyond the released [`Context`], which cannot have new fields.
 pub(crate) struct AgentLink {
-    pub(crate) requests: mpsc::Sender<InternalRequest>,
     pub(crate) key_status: SharedKeyStatus,
     pub(crate) network_facts: SharedNetworkFacts,
     pub(crate) reloaded: Arc<ReloadedParts>,

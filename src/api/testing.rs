@@ -5,9 +5,6 @@
 //! [over a socket](crate::client::testing).
 
 use crate::api::access::Access;
-use crate::api::request::{
-    HolderRefusal, HolderRequest, HolderResponse, InternalRequest, Request, RequestError,
-};
 use crate::api::{AgentLink, Api, Context, HistoryReader, Limits, LogFeed, MoreMetrics, StaticInfo};
 use crate::callers::{CallerRecorder, CallerSurveyor, RestoredCallers};
 use crate::core::ForceLeaveError;
@@ -21,6 +18,7 @@ use crate::model::{
 };
 use crate::node::clock::Clock;
 use crate::node::{Steps, ViewObserver};
+use crate::request::{HolderRefusal, HolderRequest, HolderResponse, Request, RequestError};
 use crate::view::{AgentStatus, ObservationScope, ViewBuilder, ViewReader};
 use axum::body::Body;
 use http::{HeaderMap, Method, StatusCode};
@@ -169,47 +167,20 @@ impl Loop {
         Ok(())
     }
 
-    fn serve_internal(&mut self, request: InternalRequest) {
-        match request {
-            InternalRequest::Holder(HolderRequest { command, reply }) => {
-                let mut next = self.local.clone();
-                let result =
-                    holders::apply(&mut next, &command, Instant::START).and_then(|()| Ok(self.commit(next)?));
-                let claim_response = match &command {
-                    HolderCommand::Claim(claim) => holders::claim_response(&self.local, claim),
-                    _ => None,
-                };
-                drop(
-                    reply.send(
-                        result
-                            .map(|()| HolderResponse { claim_response, unsaved: None })
-                            .map_err(HolderRefusal::Rules),
-                    ),
-                );
-            }
-            InternalRequest::Report(_) => {}
-            InternalRequest::LinkedProtected(reply) => drop(reply.send(Ok(Vec::new()))),
-            InternalRequest::Protect(_, reply)
-            | InternalRequest::StopWaiting(reply)
-            | InternalRequest::Drain(.., reply) => drop(reply.send(Ok(()))),
-        }
+    fn serve_holder(&mut self, command: &HolderCommand) -> Result<HolderResponse, HolderRefusal> {
+        let mut next = self.local.clone();
+        holders::apply(&mut next, command, Instant::START).map_err(HolderRefusal::Rules)?;
+        self.commit(next).map_err(|error| HolderRefusal::Rules(error.into()))?;
+        let claim_response = match command {
+            HolderCommand::Claim(claim) => holders::claim_response(&self.local, claim),
+            HolderCommand::Release(_) | HolderCommand::Crash(_) => None,
+        };
+        Ok(HolderResponse { claim_response, unsaved: None })
     }
 
-    async fn run(
-        mut self,
-        mut requests: mpsc::Receiver<Request>,
-        mut internal: mpsc::Receiver<InternalRequest>,
-    ) {
+    async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
         let mut fired = 0;
-        loop {
-            let request = tokio::select! {
-                Some(request) = requests.recv() => request,
-                Some(request) = internal.recv() => {
-                    self.serve_internal(request);
-                    continue;
-                }
-                else => return,
-            };
+        while let Some(request) = requests.recv().await {
             match request {
                 Request::Local(command, reply) => {
                     let mut next = self.local.clone();
@@ -236,8 +207,15 @@ impl Loop {
                     };
                     let _ = reply.send(result);
                 }
-                // The API sends no requests about tags and values.
+                Request::Holder(HolderRequest { command, reply }) => {
+                    drop(reply.send(self.serve_holder(&command)))
+                }
+                Request::Report(_) => {}
+                Request::LinkedProtected(reply) => drop(reply.send(Ok(Vec::new()))),
                 Request::Leave(reply)
+                | Request::Protect(_, reply)
+                | Request::StopWaiting(reply)
+                | Request::Drain(.., reply)
                 | Request::Stop(reply)
                 | Request::SetTags(_, reply)
                 | Request::SetValue(_, _, reply) => drop(reply.send(Ok(()))),
@@ -327,11 +305,9 @@ impl World {
         builder.set_observed(ObservationScope::Everything);
         let stored = History::new(None);
         let history = HistoryTap(Arc::new(Mutex::new(stored.start(1 << 20, view.clone()).expect("starts"))));
-        let (internal, received_internal) = mpsc::channel(16);
         let recorder =
             CallerRecorder::new(RestoredCallers::none(Instant::START), view.clone(), Clock::start());
         let link = AgentLink {
-            requests: internal,
             key_status: Arc::default(),
             network_facts: Arc::default(),
             reloaded: Arc::default(),
@@ -353,7 +329,7 @@ impl World {
             clusters: Arc::clone(&clusters),
             history: history.clone(),
         };
-        tokio::spawn(stand_in.run(received, received_internal));
+        tokio::spawn(stand_in.run(received));
         let logs = LogFeed::default();
         let more_metrics = MoreMetrics::default();
         let context = Context { view, requests, info, more_metrics, logs: Some(logs.clone()), access };

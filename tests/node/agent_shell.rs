@@ -1,12 +1,10 @@
 //! Agents inside this process: what a program that embeds them relies on.
 
 use shoal::agent::{AgentArgs, AgentConfig, Ended, Running, Shell, StartError, Wiring};
-use shoal::api::request::{Request, RequestError};
-use shoal::model::{InstanceId, LocalCommand, LocalError, ServiceDefinition, ServiceName, ServiceRecord};
+use shoal::{Client, Service};
 use std::path::Path;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 
 fn config(dir: &Path, node: &str) -> AgentConfig {
     let args = AgentArgs {
@@ -29,21 +27,8 @@ async fn within<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(20), future).await.expect("in time")
 }
 
-async fn change(agent: &Running, command: LocalCommand) -> Result<(), RequestError> {
-    let (reply, answer) = oneshot::channel();
-    agent.requests().send(Request::Local(command, reply)).await.expect("the loop runs");
-    within(answer).await.expect("is answered")
-}
-
-fn web() -> InstanceId {
-    InstanceId::new("web").expect("is valid")
-}
-
-fn register_web() -> LocalCommand {
-    let service =
-        ServiceRecord { port: 8080, ..ServiceRecord::new(web(), ServiceName::new("web").expect("is valid")) };
-    let definition = Box::new(ServiceDefinition { service, checks: Vec::new() });
-    LocalCommand::RegisterService { definition, replace_existing_checks: false }
+fn client(agent: &Running) -> Client {
+    Client::connect(agent.socket()).expect("is an address")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -51,14 +36,14 @@ async fn acknowledged_changes_survive_and_resources_are_released() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut agent = start(config(dir.path(), "one")).expect("starts");
     assert_ne!(agent.gossip_addr().port(), 0);
-    change(&agent, register_web()).await.expect("is durable");
+    within(client(&agent).register(Service::new("web").port(8080))).await.expect("is durable");
     agent.abort();
     assert_eq!(within(agent.wait()).await, Ended::Aborted);
 
     let mut again = start(config(dir.path(), "one")).expect("the directory and the socket are free");
-    change(&again, LocalCommand::DeregisterService(web())).await.expect("was there");
-    let twice = change(&again, LocalCommand::DeregisterService(web())).await;
-    assert_eq!(twice, Err(RequestError::Local(LocalError::UnknownService("web".to_owned()))));
+    within(client(&again).deregister("web")).await.expect("was there");
+    let twice = within(client(&again).deregister("web")).await.expect_err("is gone");
+    assert!(twice.to_string().contains("Unknown service ID \"web\""), "{twice}");
     again.stop();
     assert_eq!(within(again.wait()).await, Ended::Left);
     assert_eq!(within(again.wait()).await, Ended::Left, "a second call returns the same result");
@@ -88,11 +73,10 @@ async fn one_process_runs_several_agents_and_dropping_one_ends_it() {
 async fn impossible_joins_fail_with_a_reason() {
     let dir = tempfile::tempdir().expect("a directory");
     let agent = start(config(dir.path(), "one")).expect("starts");
-    let join = async |addr: &str| {
-        let (reply, answer) = oneshot::channel();
-        agent.requests().send(Request::Join(vec![addr.to_owned()], reply)).await.expect("the loop runs");
-        within(answer).await.expect("is answered").expect_err("cannot work").to_string()
-    };
-    assert_eq!(join("a b").await, "address \"a b\": expected HOST[:PORT]");
-    assert!(join("no-such-host.invalid").await.starts_with("no-such-host.invalid:7946: "));
+    let join =
+        async |addr: &str| within(client(&agent).join(addr)).await.expect_err("cannot work").to_string();
+    let refusal = join("a b").await;
+    assert!(refusal.contains("address \"a b\": expected HOST[:PORT]"), "{refusal}");
+    let refusal = join("no-such-host.invalid").await;
+    assert!(refusal.contains("no-such-host.invalid:7946: "), "{refusal}");
 }

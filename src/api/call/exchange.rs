@@ -8,7 +8,7 @@ use crate::definition::Invalid;
 use crate::history::{ChangeAuthor, ChangeTarget, PendingChange};
 use crate::model::phrases::NO_TTL;
 use crate::model::{KeyringError, LocalError};
-use crate::request::{InternalRequest, Reply, Request, RequestError};
+use crate::request::{Reply, Request, RequestError};
 use http::StatusCode;
 use tokio::sync::oneshot;
 
@@ -112,18 +112,5 @@ impl Call {
         let result = self.app.within_timeout(exchange).await?;
         pending.into_iter().for_each(PendingChange::answered);
         Ok(result)
-    }
-
-    /// Like [`Self::ask`], for a request that is not released.
-    pub(crate) async fn ask_internal<T>(
-        &self,
-        make: impl FnOnce(Reply<T>) -> InternalRequest,
-    ) -> Result<T, Failure> {
-        let (reply, answer) = oneshot::channel();
-        let exchange = async {
-            self.app.link.get()?.requests.send(make(reply)).await.ok()?;
-            answer.await.ok()
-        };
-        self.app.within_timeout(exchange).await?.unwrap_or(Err(RequestError::ShuttingDown)).map_err(refused)
     }
 }

@@ -1,7 +1,7 @@
 //! `/v1/shoal/holders`: processes claim an instance of this host, repeat the claim as their heartbeat, and release it.
 //!
-//! The rules are in `core::local::holders`. A client takes 404 to mean that the agent is too old for these endpoints, so
-//! nothing else here may respond with that status.
+//! The rules are in `core::local::holders`. Nothing here may respond with 404, because the clients of 0.6.0 would then
+//! fall back to Consul's calls with parameters that this agent refuses.
 
 use crate::api::access;
 use crate::api::access::policy::Permission;
@@ -17,7 +17,7 @@ use crate::model::{
     HolderError, HolderPhase, HolderReceipt, HolderRole, HostPort, InstanceFacts, InstanceId, LocalState,
     Port, ServiceDefinition, ServiceRecord, parse_http_url,
 };
-use crate::request::{HolderRefusal, HolderRequest, HolderResponse, InternalRequest, RequestError};
+use crate::request::{HolderRefusal, HolderRequest, HolderResponse, Request, RequestError};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -101,8 +101,7 @@ struct HolderJson<'a> {
 
 impl Call {
     /// Sends a holder's command to the agent's loop, and waits for the reply.
-    pub(crate) async fn ask_for_holder(&self, command: HolderCommand) -> Result<HolderResponse, Failure> {
-        let link = self.app.link.get().ok_or_else(not_supported)?;
+    async fn ask_for_holder(&self, command: HolderCommand) -> Result<HolderResponse, Failure> {
         let (reply, answer) = oneshot::channel();
         let held = |number| Some(self.app.view.load().local().fact_table().of_holder(number)?.0.to_string());
         let reason =
@@ -114,7 +113,7 @@ impl Call {
             });
         let pending = self.expect_change(|| ChangeTarget::of_holder(&command, held), reason);
         let exchange = async {
-            link.requests.send(InternalRequest::Holder(HolderRequest { command, reply })).await.ok()?;
+            self.app.requests.send(Request::Holder(HolderRequest { command, reply })).await.ok()?;
             answer.await.ok()
         };
         let response = self.app.within_timeout(exchange).await?;
@@ -131,7 +130,6 @@ impl Call {
     /// The number in the path, and the instance of the holder with that number if the agent knows one.
     fn named_holder(&self) -> Result<(u64, Option<InstanceId>), Failure> {
         self.permits(Permission::SomeService)?;
-        self.app.link.get().ok_or_else(not_supported)?;
         let invalid =
             || Failure::bad(format!("Invalid holder {:?}: expected a whole number above 0", self.id));
         let number = self.id.parse().ok().filter(|number| *number != 0).ok_or_else(invalid)?;
@@ -145,10 +143,6 @@ impl Call {
         claim.receipt.iter().try_for_each(|receipt| self.may_change(&receipt.id))?;
         self.may_register(&claim.service, known.or(claim.receipt.as_ref().map(|receipt| &receipt.id)))
     }
-}
-
-fn not_supported() -> Failure {
-    Failure::not_found("This agent does not keep track of holders")
 }
 
 fn conflict(error: &HolderError) -> Failure {

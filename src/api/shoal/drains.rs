@@ -2,12 +2,13 @@
 
 use crate::api::access::Caller;
 use crate::api::call::Call;
+use crate::api::call::exchange::refused;
 use crate::api::call::reply::{Failure, HandlerResult, json, with_warning};
 use crate::model::remote_drains::{
     DrainId, DrainState, ISSUED_MAX, OBEYED_SINCE, RemoteDrain, TEXT_BYTES_MAX, is_derived,
 };
 use crate::model::{Health, InstanceId, MemberStatus, NodeName, is_version_before, without_passwords};
-use crate::request::InternalRequest;
+use crate::request::Request;
 use crate::responses::{DrainOutcome, DrainReport};
 use crate::view::{Instance, MemberView, Node, View, fold};
 use http::{Method, StatusCode};
@@ -56,7 +57,7 @@ pub(crate) async fn change(call: &Call) -> HandlerResult {
     };
     let ids: Vec<DrainId> = changed.iter().map(|(id, _)| *id).collect();
     if !ids.is_empty() {
-        call.ask_internal(|reply| InternalRequest::Drain(ids.clone(), state, reply)).await?;
+        call.ask(|reply| Request::Drain(ids.clone(), state, reply)).await?.map_err(refused)?;
     }
     drop(turn);
     let confirmed = tokio::time::timeout(CONFIRM_MAX, confirmation(call, &ids)).await == Ok(Some(()));

@@ -1,9 +1,10 @@
 //! `shoal/protect` and its metric: what the rules for protected services show and hide, and why.
 
 use crate::api::call::Call;
+use crate::api::call::exchange::refused;
 use crate::api::call::reply::{HandlerResult, json};
 use crate::model::{EntryKey, NodeKey, NodeRecord, is_version_before};
-use crate::request::InternalRequest;
+use crate::request::Request;
 use crate::responses::{ProtectReport, ProtectedRow};
 use crate::view::{Exposition, ProtectedEntry, ProtectionFault, View};
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ pub(crate) async fn report(call: &Call) -> HandlerResult {
     let linked = if rules.is_empty() {
         Vec::new()
     } else {
-        call.ask_internal(InternalRequest::LinkedProtected).await?
+        call.ask(Request::LinkedProtected).await?.map_err(refused)?
     };
     let patterns = |enforce| {
         rules.iter().filter(|rule| rule.enforce == enforce).flat_map(|rule| rule.services.clone()).collect()

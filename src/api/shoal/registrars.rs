@@ -15,7 +15,7 @@ use crate::api::call::query::parse_bool;
 use crate::api::call::reply::{Failure, HandlerResult, json};
 use crate::api::consul::relay;
 use crate::model::{RegistrarFacts, RegistrarKind};
-use crate::request::{InternalRequest, RegistrarReport};
+use crate::request::{RegistrarReport, Request};
 use crate::view::View;
 use serde_json::json as object;
 
@@ -39,11 +39,9 @@ pub(crate) async fn report(call: Call) -> HandlerResult {
     let is_following = parse_bool(text).ok_or_else(|| {
         Failure::bad(format!("Invalid value for following: {text:?}: expected true or false"))
     })?;
-    if let Some(link) = call.app.link.get() {
-        // A loop that does not take reports has a gap in them, which is what it should see.
-        let report = RegistrarReport { kind, origin: origin.to_owned(), is_following };
-        link.requests.try_send(InternalRequest::Report(report)).ok();
-    }
+    let report = RegistrarReport { kind, origin: origin.to_owned(), is_following };
+    // An agent that has ended needs no report.
+    call.app.within_timeout(call.app.requests.send(Request::Report(report))).await?.ok();
     let unconfirmed =
         states().filter(|(of, check)| *of == origin && kind.is_withdrawal(&check.output)).count();
     json(&object!({ "unconfirmed": unconfirmed }), call.pretty())

@@ -2,10 +2,11 @@
 
 use crate::api::CONSUL_VERSION;
 use crate::api::call::Call;
+use crate::api::call::exchange::refused;
 use crate::api::call::reply::done;
 use crate::api::call::reply::{HandlerResult, json};
 use crate::model::{CatalogState, CheckStatus};
-use crate::request::InternalRequest;
+use crate::request::Request;
 use crate::responses::{
     AgentVersions, CatalogTotals, ConvergenceSummary, LocalTotals, MemberReport, MemberTotals, StatusReport,
     ViewSummary,
@@ -139,9 +140,7 @@ pub(crate) fn troubles(call: &Call) -> HandlerResult {
 
 /// `shoal/stop-waiting`: responds once the agent is ready, or has been pulling for as long as a lookup would wait.
 pub(crate) async fn stop_waiting(call: &Call) -> HandlerResult {
-    if call.app.link.get().is_some() {
-        call.ask_internal(InternalRequest::StopWaiting).await?;
-        drop(tokio::time::timeout(CatalogState::LOOKUP_WAIT_MAX, call.app.view.confirmed()).await);
-    }
+    call.ask(Request::StopWaiting).await?.map_err(refused)?;
+    drop(tokio::time::timeout(CatalogState::LOOKUP_WAIT_MAX, call.app.view.confirmed()).await);
     Ok(done())
 }

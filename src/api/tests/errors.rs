@@ -483,8 +483,8 @@ async fn exceeded_limits_are_400_and_shutdown_is_503() {
     assert!(answer.body.contains("max_entries_per_node"), "{answer:?}");
 
     use crate::api::call::exchange::refused;
-    use crate::api::request::RequestError;
     use crate::model::LocalError;
+    use crate::request::RequestError;
     let statuses = [
         (RequestError::NotDurable("disk full".to_owned()), 500),
         (RequestError::ShuttingDown, 503),

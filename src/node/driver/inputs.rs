@@ -6,7 +6,6 @@ use super::Driver;
 use super::diagnostics::path_samples;
 use super::gateway::ReceivedDatagram;
 use super::jobs::JobResult;
-use super::requesters::QueuedRequest;
 use super::steps::StepScope;
 use super::termination::ShutdownSignal;
 use crate::core::diagnostics::Link;
@@ -18,6 +17,7 @@ use crate::node::port_checks::PortsFound;
 use crate::node::reporting::host_diagnostics::{SystemQuery, millis};
 use crate::node::{clock, keys};
 use crate::os::DeliveryFailure;
+use crate::request::Request;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -28,7 +28,7 @@ const WARN_ATTEMPT: u32 = 4;
 /// Anything that can change the protocol's state.
 pub(super) enum LoopInput {
     Signal(ShutdownSignal),
-    Request(QueuedRequest),
+    Request(Request),
     Datagram(ReceivedDatagram),
     /// The network could not deliver a datagram to this address.
     Unreachable(SocketAddr, DeliveryFailure),

@@ -5,7 +5,7 @@
 //! its parts, and then send the datagrams and handle the events that it has caused.
 //!
 //! Each turn handles shutdown, one event that ended the wait, due timers, at most 64 datagrams (more before a timer) and
-//! at most 64 requests from each queue. At the end of a turn the loop publishes the new view first and answers callers
+//! at most 64 requests. At the end of a turn the loop publishes the new view first and answers callers
 //! afterwards, so a caller can always see the change that was confirmed to it. The loop never waits for a disk, a name
 //! server or a reader.
 
@@ -54,7 +54,7 @@ use inputs::LoopInput;
 use jobs::BackgroundJobs;
 use protection::ProtectionSweep;
 use reporter::StateReporter;
-use requesters::{QueuedRequest, Requesters};
+use requesters::Requesters;
 use std::time::Duration;
 use storage::StateKeeper;
 use termination::{ShutdownSignal, Termination};
@@ -183,8 +183,7 @@ impl Driver {
         self.fire_agent_timer(now);
         self.handle(LoopInput::PartTimers, now);
         self.take_datagrams(PER_TURN_MAX, now);
-        self.take_requests(Requesters::poll_request, now);
-        self.take_requests(Requesters::poll_internal_request, now);
+        self.take_requests(now);
         self.reporter.mirror().verify_pending(&self.agent);
         if self.sweep.is_some() {
             self.handle(LoopInput::SweepSlice, now);
@@ -227,12 +226,12 @@ impl Driver {
         }
     }
 
-    fn take_requests(&mut self, poll: fn(&mut Requesters) -> Option<QueuedRequest>, now: Instant) {
+    fn take_requests(&mut self, now: Instant) {
         for _ in 0..PER_TURN_MAX {
             if !self.storage.has_room() {
                 break;
             }
-            let Some(request) = poll(&mut self.requesters) else { break };
+            let Some(request) = self.requesters.poll_request() else { break };
             self.handle(LoopInput::Request(request), now);
         }
     }

@@ -1,25 +1,19 @@
-//! The loop's callers: the queues of their requests, and the responses that wait for the end of the turn.
+//! The loop's callers: the queue of their requests, and the responses that wait for the end of the turn.
 //!
 //! Responses are deferred until the view is published, so a caller can always read the change that was confirmed
 //! to it.
 
 use crate::node::persist::pending::{DeferredReply, answer_later};
-use crate::request::{InternalRequest, Reply, Request, RequestError};
+use crate::request::{Reply, Request, RequestError};
 use tokio::sync::mpsc;
 
-/// Requests that each queue holds. When a queue is full, its callers wait.
+/// Requests that the queue holds. When it is full, callers wait and are admitted in the order of their arrival, so no kind
+/// of request can starve another.
 const REQUESTS_MAX: usize = 1_024;
-
-/// A request from either queue.
-pub(super) enum QueuedRequest {
-    General(Request),
-    Internal(InternalRequest),
-}
 
 /// Incoming requests and deferred responses.
 pub(super) struct Requesters {
     requests: mpsc::Receiver<Request>,
-    internal_requests: mpsc::Receiver<InternalRequest>,
     responses: Vec<DeferredReply>,
     /// Requests for the surrounding program.
     reloads: Vec<Reply<()>>,
@@ -27,16 +21,10 @@ pub(super) struct Requesters {
 }
 
 impl Requesters {
-    /// Also returns the senders of both queues.
-    pub(super) fn new() -> (Self, mpsc::Sender<Request>, mpsc::Sender<InternalRequest>) {
+    /// Also returns the sender of the queue.
+    pub(super) fn new() -> (Self, mpsc::Sender<Request>) {
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
-        let (internal_sender, internal_requests) = mpsc::channel(REQUESTS_MAX);
-        let (responses, reloads) = (Vec::new(), Vec::new());
-        (
-            Self { requests, internal_requests, responses, reloads, is_embedded: false },
-            sender,
-            internal_sender,
-        )
+        (Self { requests, responses: Vec::new(), reloads: Vec::new(), is_embedded: false }, sender)
     }
 
     pub(super) const fn set_embedded(&mut self, is_embedded: bool) {
@@ -50,21 +38,15 @@ impl Requesters {
     }
 
     /// Waits for a request. Never returns once all senders are gone.
-    pub(super) async fn next(&mut self) -> QueuedRequest {
-        tokio::select! {
-            biased;
-            Some(request) = self.requests.recv() => QueuedRequest::General(request),
-            Some(request) = self.internal_requests.recv() => QueuedRequest::Internal(request),
-            else => std::future::pending().await,
+    pub(super) async fn next(&mut self) -> Request {
+        match self.requests.recv().await {
+            Some(request) => request,
+            None => std::future::pending().await,
         }
     }
 
-    pub(super) fn poll_request(&mut self) -> Option<QueuedRequest> {
-        self.requests.try_recv().ok().map(QueuedRequest::General)
-    }
-
-    pub(super) fn poll_internal_request(&mut self) -> Option<QueuedRequest> {
-        self.internal_requests.try_recv().ok().map(QueuedRequest::Internal)
+    pub(super) fn poll_request(&mut self) -> Option<Request> {
+        self.requests.try_recv().ok()
     }
 
     /// How many queued requests must be handled before a leave begins. An embedded node reports success when it
@@ -108,13 +90,14 @@ impl Requesters {
     /// Accepts no further requests.
     pub(super) fn close(&mut self) {
         self.requests.close();
-        self.internal_requests.close();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::{HolderCommand, InstanceId, LocalCommand};
+    use crate::request::HolderRequest;
     use futures_util::FutureExt;
     use tokio::sync::oneshot;
 
@@ -130,7 +113,7 @@ mod tests {
 
     #[test]
     fn only_requests_of_an_embedded_node_go_before_its_leave() {
-        let (mut requesters, requests, _) = Requesters::new();
+        let (mut requesters, requests) = Requesters::new();
         requests.try_send(Request::Reload(oneshot::channel().0)).expect("has room");
         assert_eq!(requesters.due_before_leave(), 0);
         requesters.set_embedded(true);
@@ -138,10 +121,32 @@ mod tests {
     }
 
     #[test]
-    fn closed_queues_deliver_their_rest_and_then_never_wake_the_loop() {
-        let (mut requesters, requests, internal_requests) = Requesters::new();
+    fn flood_of_registrations_does_not_starve_a_holder() {
+        let (mut requesters, requests) = Requesters::new();
+        let deregistration = || {
+            let command = LocalCommand::DeregisterService(InstanceId::new("web").expect("is valid"));
+            Request::Local(command, oneshot::channel().0)
+        };
+        while requests.try_send(deregistration()).is_ok() {}
+        let release = HolderRequest { command: HolderCommand::Release(7), reply: oneshot::channel().0 };
+        let mut holder = Box::pin(requests.send(Request::Holder(release)).fuse());
+        assert!((&mut holder).now_or_never().is_none(), "the queue is full");
+
+        let mut served_first = 0;
+        while !matches!(requesters.poll_request().expect("the queue is never empty"), Request::Holder(_)) {
+            served_first += 1;
+            assert!(served_first <= REQUESTS_MAX, "a later request has overtaken the holder's");
+            // The flood tries to take each free place before the holder's task runs.
+            while requests.try_send(deregistration()).is_ok() {}
+            (&mut holder).now_or_never();
+        }
+    }
+
+    #[test]
+    fn closed_queue_delivers_its_rest_and_then_never_wakes_the_loop() {
+        let (mut requesters, requests) = Requesters::new();
         requests.try_send(Request::Reload(oneshot::channel().0)).expect("has room");
-        drop((requests, internal_requests));
+        drop(requests);
         assert!(requesters.next().now_or_never().is_some());
         assert!(requesters.next().now_or_never().is_none());
     }

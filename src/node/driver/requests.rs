@@ -2,57 +2,19 @@
 
 use super::Driver;
 use super::protection::ProtectionSweep;
-use super::requesters::QueuedRequest;
 use crate::core::{Agent, SearchInput};
 use crate::model::Instant;
+use crate::model::protection::Protection;
 use crate::node::persist::pending::PendingCommand;
-use crate::request::{InternalRequest, Request, RequestError};
+use crate::request::{Reply, Request, RequestError};
+use std::sync::Arc;
 
 impl Driver {
-    pub(super) fn request(&mut self, request: QueuedRequest, now: Instant) {
-        match request {
-            QueuedRequest::General(request) if self.termination.is_ending() => self.refuse(request),
-            QueuedRequest::General(request) => self.serve(request, now),
-            QueuedRequest::Internal(request) => self.serve_internal(request, now),
-        }
-    }
-
-    fn serve_internal(&mut self, request: InternalRequest, now: Instant) {
-        match request {
-            InternalRequest::Report(report) => self.checks.registrars.handle_report(report, now),
-            InternalRequest::StopWaiting(reply) => {
-                self.agent.handle_search(SearchInput::StopWaiting, now);
-                self.requesters.respond(reply, Ok(()));
-            }
-            InternalRequest::Drain(ids, state, reply) => {
-                match ids.into_iter().try_for_each(|id| self.agent.issue_drain(id, &state, now)) {
-                    Ok(()) => self.storage.save_and_respond(reply, &mut self.requesters, now),
-                    Err(error) => self.requesters.respond(reply, Err(error.into())),
-                }
-            }
-            InternalRequest::Protect(protection, reply) => {
-                if protection != *self.agent.config().protection() {
-                    let (mirror, links) = (self.reporter.mirror(), self.gateway.links());
-                    let replies = self.sweep.take().map(|(_, replies)| replies).unwrap_or_default();
-                    self.sweep =
-                        Some((ProtectionSweep::begin(protection, &mut self.agent, mirror, links), replies));
-                }
-                match &mut self.sweep {
-                    Some((_, replies)) => replies.push(reply),
-                    None => self.requesters.respond(reply, Ok(())),
-                }
-            }
-            InternalRequest::LinkedProtected(reply) => {
-                self.requesters.respond(reply, Ok(self.gateway.links().protected_services()));
-            }
-            InternalRequest::Holder(request) => {
-                let change = PendingCommand::of_holder(request, self.agent.local());
-                if self.termination.is_ending() {
-                    self.requesters.defer(change.refuse(RequestError::ShuttingDown));
-                } else {
-                    self.storage.submit(change, now);
-                }
-            }
+    pub(super) fn request(&mut self, request: Request, now: Instant) {
+        if self.termination.is_ending() {
+            self.serve_while_ending(request, now);
+        } else {
+            self.serve(request, now);
         }
     }
 
@@ -102,15 +64,53 @@ impl Driver {
             }
             Request::Links(reply) => requesters.respond(reply, Ok(self.gateway.link_counts())),
             Request::Reload(reply) => requesters.queue_reload(reply),
+            Request::Holder(request) => {
+                self.storage.submit(PendingCommand::of_holder(request, agent.local()), now)
+            }
+            Request::Report(report) => self.checks.registrars.handle_report(report, now),
+            Request::StopWaiting(reply) => {
+                agent.handle_search(SearchInput::StopWaiting, now);
+                requesters.respond(reply, Ok(()));
+            }
+            Request::Drain(ids, state, reply) => {
+                match ids.into_iter().try_for_each(|id| agent.issue_drain(id, &state, now)) {
+                    Ok(()) => self.storage.save_and_respond(reply, requesters, now),
+                    Err(error) => requesters.respond(reply, Err(error.into())),
+                }
+            }
+            Request::Protect(protection, reply) => self.protect(protection, reply),
+            Request::LinkedProtected(reply) => {
+                requesters.respond(reply, Ok(self.gateway.links().protected_services()));
+            }
         }
     }
 
-    /// Refuses requests while the agent is leaving. Only a further request to leave or to stop is
-    /// accepted; it is answered together with the first.
-    fn refuse(&mut self, request: Request) {
+    fn protect(&mut self, protection: Arc<Protection>, reply: Reply<()>) {
+        if protection != *self.agent.config().protection() {
+            let (mirror, links) = (self.reporter.mirror(), self.gateway.links());
+            let replies = self.sweep.take().map(|(_, replies)| replies).unwrap_or_default();
+            self.sweep = Some((ProtectionSweep::begin(protection, &mut self.agent, mirror, links), replies));
+        }
+        match &mut self.sweep {
+            Some((_, replies)) => replies.push(reply),
+            None => self.requesters.respond(reply, Ok(())),
+        }
+    }
+
+    /// Refuses most requests. A further request to leave or to stop is answered together with the first.
+    fn serve_while_ending(&mut self, request: Request, now: Instant) {
         let (requesters, gone) = (&mut self.requesters, RequestError::ShuttingDown);
         match request {
             Request::Leave(reply) | Request::Stop(reply) => self.termination.respond_at_end(reply),
+            // The last write saves a registrar's report and a drain, and the last view still serves readers.
+            Request::Report(_)
+            | Request::Drain(..)
+            | Request::StopWaiting(_)
+            | Request::Protect(..)
+            | Request::LinkedProtected(_) => self.serve(request, now),
+            Request::Holder(request) => {
+                requesters.defer(PendingCommand::of_holder(request, self.agent.local()).refuse(gone));
+            }
             Request::Join(_, reply) => requesters.respond(reply, Err(gone)),
             Request::Fire(_, reply) => requesters.respond(reply, Err(gone)),
             Request::Examine(_, reply) => requesters.respond(reply, Err(gone)),

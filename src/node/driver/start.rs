@@ -47,7 +47,7 @@ use crate::node::persist::{CacheFile, DataDir, Saved, ServiceHealthFiles, StateL
 use crate::node::program::NodeProgram;
 use crate::node::reporting::observer::ViewObserver;
 use crate::node::reporting::publish::Publisher;
-use crate::request::{InternalRequest, Request, SharedKeyStatus, SharedNetworkFacts};
+use crate::request::{Request, SharedKeyStatus, SharedNetworkFacts};
 use crate::view::{PreferenceSettings, ViewBuilder, ViewReader};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -172,7 +172,7 @@ impl BoundNode {
         if let Some(dir) = catalog_dir {
             reporter.set_saver(CatalogSaver::start(dir.to_owned(), extent, &agent)?);
         }
-        let (requesters, requests, internal_requests) = Requesters::new();
+        let (requesters, requests) = Requesters::new();
         let start_writer = |dir| {
             StateWriter::start(
                 dir,
@@ -214,7 +214,6 @@ impl BoundNode {
             identity,
             view,
             requests,
-            internal_requests,
             key_status,
             started_unix_ms,
             addr,
@@ -231,7 +230,6 @@ pub(crate) struct ReadyNode {
     pub(crate) view: ViewReader,
     /// Sends requests to the loop.
     pub(crate) requests: mpsc::Sender<Request>,
-    pub(crate) internal_requests: mpsc::Sender<InternalRequest>,
     pub(crate) key_status: SharedKeyStatus,
     /// When the node started, in milliseconds since 1970.
     pub(crate) started_unix_ms: u64,
