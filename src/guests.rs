@@ -1,7 +1,6 @@
 //! Real agents inside this process, which the demo and the sandbox can kill, pause and restart as if each had its own.
 
-use crate::agent::{AgentArgs, AgentConfig, ApiParts, Running, Shell, Wiring};
-use crate::api::Api;
+use crate::agent::{AgentArgs, AgentConfig, Running, Shell, Wiring};
 use crate::testing::{Access, Network};
 use std::io;
 use std::path::Path;
@@ -13,9 +12,6 @@ use tokio::sync::oneshot;
 /// Number of attempts to remove a directory, while threads of ended agents still use it.
 const REMOVALS: usize = 20;
 const BETWEEN_REMOVALS: Duration = Duration::from_millis(20);
-
-/// Creates the API of each agent. With a type parameter instead, the caller's crate would compile the whole demo.
-pub(crate) type ApiFactory = Arc<dyn Fn(ApiParts) -> Api + Send + Sync>;
 
 #[derive(Debug)]
 pub(crate) struct GuestAgent {
@@ -42,7 +38,6 @@ impl GuestAgent {
     /// other threads inherit the result.
     pub(crate) async fn start(
         args: &AgentArgs,
-        api: ApiFactory,
         network: &Arc<Network>,
         number: usize,
         prepare_thread: impl Fn() + Send + Sync + 'static,
@@ -57,7 +52,7 @@ impl GuestAgent {
         let handle = runtime.handle().clone();
         let interference = Some(Arc::new(Access::new(Arc::clone(network), number)) as _);
         let started = runtime.spawn_blocking(move || {
-            Shell::start(config, Wiring { runtime: &handle, api: &*api, log: None, interference })
+            Shell::start(config, Wiring { runtime: &handle, log: None, interference })
         });
         let runtime = GuestRuntime(Some(runtime));
         let running = started.await??;

@@ -5,7 +5,7 @@ use std::io::{BufWriter, stderr, stdout};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use shoal::agent::{self, ApiParts, args::AgentArgs};
+use shoal::agent::{self, args::AgentArgs};
 use shoal::demo::{self, DemoArgs};
 
 #[derive(Parser)]
@@ -62,10 +62,8 @@ fn main() -> ExitCode {
     let (mut out, mut err) = (stdout(), stderr());
     let args = Vec::from_iter(std::env::args_os());
     match shoal::cli::parse::<Shoal>(&args, agent::flag_hint, &mut out, &mut err).map(|shoal| shoal.command) {
-        Ok(MainCommand::Agent(args)) => {
-            agent::run(&args.with_environment(), ApiParts::into_api, &mut out, &mut err)
-        }
-        Ok(MainCommand::Demo(args)) => demo::run(&args, ApiParts::into_api, &mut out, &mut err),
+        Ok(MainCommand::Agent(args)) => agent::run(&args.with_environment(), &mut out, &mut err),
+        Ok(MainCommand::Demo(args)) => demo::run(&args, &mut out, &mut err),
         #[cfg(target_os = "linux")]
         Ok(MainCommand::Sandbox(args)) => shoal::sandbox::run(args, &mut out, &mut err),
         Ok(MainCommand::Config(ConfigCommand::Check { paths, restart, mut args })) => {

@@ -1,12 +1,9 @@
 //! An agent inside the process of a bench.
 
 use clap::Parser;
-use shoal::agent::{self, AgentArgs, ApiParts};
+use shoal::agent::{AgentArgs, AgentConfig, Shell, Wiring};
 use shoal::api::Api;
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
-use std::time::{Duration, Instant};
 
 #[derive(Parser)]
 struct Flags {
@@ -14,28 +11,17 @@ struct Flags {
     agent: AgentArgs,
 }
 
-/// Starts an agent that stores nothing and runs until the process ends. Returns its socket, once it listens,
-/// and its API.
+/// Starts an agent that stores nothing and runs until the process ends. Returns its socket and its API.
 pub(crate) fn start(dir: &Path, more: &[&str]) -> (PathBuf, Api) {
     let socket = dir.join("agent.sock");
-    let flags = ["agent", "--node", "n1", "--bind", "127.0.0.1:0", "--no-persist", "--log-level", "warn"];
+    let flags = ["agent", "--node", "n1", "--bind", "127.0.0.1:0", "--no-persist"];
     let socket_flag = ["--socket".to_owned(), socket.display().to_string()];
     let all = flags.iter().chain(more).map(|flag| (*flag).to_owned()).chain(socket_flag);
     let args = Flags::parse_from(all).agent;
-    let (give, given) = mpsc::channel();
-    std::thread::spawn(move || {
-        let router = |parts: ApiParts| {
-            let api = parts.into_api();
-            // This fails if the agent started too late.
-            give.send(api.clone()).ok();
-            api
-        };
-        agent::run(&args, router, &mut std::io::sink(), &mut std::io::stderr())
-    });
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while UnixStream::connect(&socket).is_err() {
-        assert!(Instant::now() < deadline, "the agent listens within 20 s");
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    (socket, given.recv().expect("the agent made its API"))
+    let config = AgentConfig::load(&args).expect("the flags are valid");
+    // As many threads as `shoal agent` has.
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let runtime = Box::leak(Box::new(runtime.expect("a runtime")));
+    let agent = Box::leak(Box::new(Shell::start(config, Wiring::new(runtime.handle())).expect("starts")));
+    (socket, agent.api().clone())
 }

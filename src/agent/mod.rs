@@ -5,7 +5,7 @@
 
 mod accept;
 mod addresses;
-mod api_parts;
+mod api_context;
 pub mod args;
 mod callers;
 pub mod config;
@@ -36,7 +36,6 @@ mod trial;
 mod unix_socket;
 
 pub use crate::node::{DataDirError, Ended, Interference, checks};
-pub use api_parts::ApiParts;
 pub use args::AgentArgs;
 pub use config::hints::flag_hint;
 pub use config::{AgentConfig, ConfigFault};

@@ -53,7 +53,7 @@ impl Live {
 
     pub(super) fn new(config: AgentConfig, log: Option<LogControl>) -> Self {
         let sources = config.sources().iter().map(|path| path.display().to_string()).collect();
-        Self {
+        let live = Self {
             log,
             access: Arc::default(),
             templates: Templates::new(config.socket()),
@@ -61,7 +61,9 @@ impl Live {
             unrelated_keys: reload::UnrelatedKeys::default(),
             history: config.on_call().history_bytes().map(|_| History::new(config.data_dir())),
             config,
-        }
+        };
+        live.update_api();
+        live
     }
 
     fn render_templates(&mut self) {

@@ -8,7 +8,6 @@
 //!   name that another live node has.
 
 use super::addresses::AgentAddresses;
-use super::api_parts::ApiParts;
 use super::args::AgentArgs;
 use super::config::{AgentConfig, JoinCommand, Remark};
 use super::error::StartError;
@@ -16,9 +15,8 @@ use super::listeners::ListenerKind;
 use super::log_queue::{LOG_QUEUE, wait_for_room};
 use super::logging::LogControl;
 use super::passed::PassedSockets;
-use super::shell::{ApiBuilder, Running, Shell, Wiring};
+use super::shell::{Running, Shell, Wiring};
 use super::systemd::notify;
-use crate::api::Api;
 use crate::edge::task;
 use crate::model::{abridged, visible, without_keys};
 use crate::node::Ended;
@@ -44,14 +42,11 @@ const SPARE_THREADS: usize = 2;
 /// process group, so the agent receives it twice.
 const ONE_REQUEST: Duration = Duration::from_millis(200);
 
-/// Runs an agent until it is told to end. `api` builds the API. `out` receives the addresses and the join
+/// Runs an agent until it is told to end. `out` receives the addresses and the join
 /// command, `err` receives errors from before the log was set up. Neither may be a lock on a standard stream,
 /// because the log writes there as well.
-pub fn run<F>(args: &AgentArgs, api: F, out: &mut dyn Write, err: &mut dyn Write) -> ExitCode
-where
-    F: FnOnce(ApiParts) -> Api,
-{
-    let result = start_and_wait(args, Box::new(api), out);
+pub fn run(args: &AgentArgs, out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
+    let result = start_and_wait(args, out);
     let is_log_read = LOG_QUEUE.drain();
     match result {
         Ok(code) => code,
@@ -70,11 +65,7 @@ pub(super) fn write_error(err: &mut dyn Write, error: &dyn std::fmt::Display) {
     let _ = writeln!(err, "shoal: error: {}", visible(&abridged(&without_keys(&error.to_string()))));
 }
 
-fn start_and_wait(
-    args: &AgentArgs,
-    api: ApiBuilder<'_>,
-    out: &mut dyn Write,
-) -> Result<ExitCode, StartError> {
+fn start_and_wait(args: &AgentArgs, out: &mut dyn Write) -> Result<ExitCode, StartError> {
     // First, because descriptors that are opened later could have the numbers of missing ones.
     let passed = PassedSockets::take()?;
     let config = AgentConfig::load(args)?;
@@ -92,7 +83,7 @@ fn start_and_wait(
     }
     let (cluster, join_command) = (config.cluster().to_owned(), JoinCommand::of(&config));
     let exit_after_leave = config.exit_after_leave;
-    let wiring = Wiring { runtime: runtime.handle(), api, log, interference: None };
+    let wiring = Wiring { runtime: runtime.handle(), log, interference: None };
     let mut running = Shell::start_on(passed, config, wiring)?;
     notify(&[NotifyState::Ready]);
     // This thread handles signals, so it must get past an output that nobody reads.

@@ -16,7 +16,7 @@
 //!
 //! `pipeline::routes` has one row for each endpoint.
 
-pub mod access;
+pub(crate) mod access;
 mod call;
 mod consul;
 pub(crate) mod fuzzing;
@@ -32,7 +32,7 @@ mod xds;
 
 pub(crate) use call::certificates::WatchedCertificates;
 pub(crate) use consul::forward::ConsulServers;
-pub use consul::monitor::{LogFeed, LogStyle};
+pub(crate) use consul::monitor::{LogFeed, LogStyle};
 pub(crate) use pipeline::routes::is_forwarded;
 pub(crate) use reads::pieces::SharedBuffers;
 pub(crate) use shoal::history::HistoryReader;
@@ -44,7 +44,7 @@ use crate::callers::{CallerRecorder, CallerSurveyor};
 use crate::clusters::ClusterReader;
 use crate::model::{NodeId, NodeName};
 use crate::pools::{FairPool, PoolMeters, PoolName};
-use crate::request::{KeyStatus, Request, SharedKeyStatus, SharedNetworkFacts};
+use crate::request::{Request, SharedKeyStatus, SharedNetworkFacts};
 use crate::view::{Exposition, ViewReader};
 use access::Access;
 use arc_swap::ArcSwap;
@@ -58,30 +58,30 @@ use reads::{clusters, rendered, topics};
 use shoal::diagnostics;
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// The version of Consul whose API this is. Some clients evaluate it.
-pub const CONSUL_VERSION: &str = "1.21.4";
+pub(crate) const CONSUL_VERSION: &str = "1.21.4";
 
 /// Limits on the resources that callers can use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub(crate) struct Limits {
     /// Maximum size of a request body in bytes. Larger bodies are answered with 413.
-    pub body_bytes_max: usize,
+    pub(crate) body_bytes_max: usize,
     /// Maximum number of requests that wait for a change at the same time, including event streams. Further
     /// ones are answered with 429, unless they displace a request of a client that has more.
-    pub waiters_max: usize,
+    pub(crate) waiters_max: usize,
     /// Wait time of a blocking query that does not specify one.
-    pub wait_default: Duration,
+    pub(crate) wait_default: Duration,
     /// Maximum wait time of a blocking query.
-    pub wait_max: Duration,
+    pub(crate) wait_max: Duration,
     /// How long a change may take. After that the caller is told that the outcome is unknown.
-    pub request_timeout: Duration,
+    pub(crate) request_timeout: Duration,
     /// Minimum time between two answers to requests that wait for the same thing, while changes continue. The
     /// first change is answered at once.
-    pub coalesce: Duration,
+    pub(crate) coalesce: Duration,
 }
 
 impl Default for Limits {
@@ -99,68 +99,51 @@ impl Default for Limits {
 
 /// Information that does not change while the agent runs.
 #[derive(Debug, Clone)]
-pub struct StaticInfo {
+pub(crate) struct StaticInfo {
     /// This node's name.
-    pub node: NodeName,
+    pub(crate) node: NodeName,
     /// This node's identifier.
-    pub node_id: NodeId,
+    pub(crate) node_id: NodeId,
     /// The cluster's name, which Consul calls datacenter.
-    pub datacenter: String,
+    pub(crate) datacenter: String,
     /// Version of this program, as in [`crate::VERSION`].
-    pub agent_version: String,
+    pub(crate) agent_version: String,
     /// When the agent started, in milliseconds since the Unix epoch.
-    pub started_unix_ms: u64,
+    pub(crate) started_unix_ms: u64,
     /// Limits on the resources that callers can use.
-    pub limits: Limits,
+    pub(crate) limits: Limits,
     /// The effective configuration without secrets, returned as `DebugConfig`. A JSON object.
-    pub config: serde_json::Value,
+    pub(crate) config: serde_json::Value,
     /// Whether callers may register checks that run programs.
-    pub script_checks: bool,
+    pub(crate) script_checks: bool,
     /// The profile, and the value of each timing constant and limit.
-    pub settings: serde_json::Value,
+    pub(crate) settings: serde_json::Value,
 }
 
 /// Everything that the API needs from the agent.
-#[derive(Debug, Clone)]
-pub struct Context {
+#[derive(Clone)]
+pub(crate) struct Context {
     /// The published view, for reads.
-    pub view: ViewReader,
+    pub(crate) view: ViewReader,
     /// The queue of the agent's loop, for changes.
-    pub requests: mpsc::Sender<Request>,
-    /// Information that does not change while the agent runs.
-    pub info: StaticInfo,
-    /// Appends the metrics of the agent's other servers.
-    pub more_metrics: MoreMetrics,
+    pub(crate) requests: mpsc::Sender<Request>,
+    pub(crate) info: StaticInfo,
+    pub(crate) more_metrics: MoreMetrics,
     /// The agent's log; `None` if the program around the agent has its own log.
-    pub logs: Option<LogFeed>,
-    /// The access rules.
-    pub access: Arc<Access>,
+    pub(crate) logs: Option<LogFeed>,
+    pub(crate) access: Arc<Access>,
+    pub(crate) key_status: SharedKeyStatus,
+    pub(crate) network_facts: SharedNetworkFacts,
+    pub(crate) reloaded: Arc<ReloadedParts>,
+    /// `None` if the history is off.
+    pub(crate) history: Option<HistoryReader>,
+    pub(crate) callers: CallerSurveyor,
+    pub(crate) service_metrics: ServiceMetrics,
+    pub(crate) forecast_restart: diagnostics::ForecastRestart,
 }
 
 /// Appends the metrics of other parts of the agent to those of `GET /metrics`.
-#[derive(Clone, Default)]
-pub struct MoreMetrics(Option<Arc<Append>>);
-
-type Append = dyn Fn(&mut Exposition) + Send + Sync;
-
-impl MoreMetrics {
-    /// Creates an instance with a function that appends metrics. Each request for metrics calls it.
-    pub fn new(write: impl Fn(&mut Exposition) + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(write)))
-    }
-
-    fn append(&self, out: &mut Exposition) {
-        if let Some(write) = &self.0 {
-            write(out);
-        }
-    }
-}
-
-impl std::fmt::Debug for MoreMetrics {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("MoreMetrics").field(&self.0.is_some()).finish()
-    }
-}
+pub(crate) type MoreMetrics = Arc<dyn Fn(&mut Exposition) + Send + Sync>;
 
 /// What a reload changes in the API, besides its [`Access`].
 #[derive(Default)]
@@ -177,28 +160,11 @@ pub(crate) struct ReloadedParts {
     pub(crate) failure: ArcSwap<Option<String>>,
 }
 
-/// What the API gets from its agent beyond the released [`Context`], which cannot have new fields.
-pub(crate) struct AgentLink {
-    pub(crate) key_status: SharedKeyStatus,
-    pub(crate) network_facts: SharedNetworkFacts,
-    pub(crate) reloaded: Arc<ReloadedParts>,
-    /// `None` if the history is off.
-    pub(crate) history: Option<HistoryReader>,
-    pub(crate) callers: CallerSurveyor,
-    pub(crate) service_metrics: ServiceMetrics,
-    pub(crate) forecast_restart: diagnostics::ForecastRestart,
-}
-
-/// The context, and the internal state of the API.
+/// The internal state of the API. Handlers reach the fields of the [`Context`] through it.
 pub(crate) struct App {
-    view: ViewReader,
-    requests: mpsc::Sender<Request>,
-    info: StaticInfo,
-    more_metrics: MoreMetrics,
-    logs: Option<LogFeed>,
+    context: Context,
     /// When the API was created, for the current time and for rates.
     started: tokio::time::Instant,
-    access: Arc<Access>,
     counts: counts::RequestCounts,
     pools: PoolMeters,
     /// One lease per request that waits for a change.
@@ -209,8 +175,6 @@ pub(crate) struct App {
     /// Cache of rendered answers.
     rendered: rendered::Rendered,
     lanes: Arc<crate::edge::lanes::WorkLanes>,
-    /// Unset only if a program serves an [`Api`] without an agent. It then behaves as in an earlier release.
-    link: OnceLock<Arc<AgentLink>>,
     consul_presence: relay::ConsulPresence,
     /// What answers for linked clusters.
     clusters: clusters::Clusters,
@@ -223,22 +187,25 @@ pub(crate) struct App {
     drain_turn: tokio::sync::Mutex<()>,
 }
 
+impl std::ops::Deref for App {
+    type Target = Context;
+
+    fn deref(&self) -> &Context {
+        &self.context
+    }
+}
+
 impl App {
     fn new(context: Context) -> Self {
-        let Context { view, requests, info, more_metrics, logs, access } = context;
+        let info = &context.info;
         let pools = PoolMeters::default();
         let waiters = FairPool::of_requests(pools.get(PoolName::WaitingRequests), info.limits.waiters_max);
         let log_streams =
             FairPool::of_requests(pools.get(PoolName::LogStreams), consul::monitor::READERS_MAX);
         let jitter = std::sync::atomic::AtomicU64::new(info.started_unix_ms);
         Self {
-            view,
-            requests,
             topics: topics::Topics::new(info.limits.coalesce),
-            info,
-            more_metrics,
-            logs,
-            access,
+            context,
             counts: counts::RequestCounts::default(),
             started: tokio::time::Instant::now(),
             pools,
@@ -249,7 +216,6 @@ impl App {
             consul_presence: relay::ConsulPresence::default(),
             clusters: clusters::Clusters::default(),
             xds: xds::XdsState::default(),
-            link: OnceLock::new(),
             refusals: RefusalRecord::default(),
             jitter,
             drain_turn: tokio::sync::Mutex::default(),
@@ -260,18 +226,15 @@ impl App {
     fn for_cluster(&self, name: &str, view: ViewReader) -> Self {
         let context = Context {
             view,
-            requests: self.requests.clone(),
             info: StaticInfo { datacenter: name.to_owned(), ..self.info.clone() },
-            more_metrics: self.more_metrics.clone(),
             logs: None,
-            access: Arc::clone(&self.access),
+            ..self.context.clone()
         };
         Self {
             started: self.started,
             pools: self.pools.clone(),
             waiters: Arc::clone(&self.waiters),
             lanes: Arc::clone(&self.lanes),
-            link: self.link.clone(),
             ..Self::new(context)
         }
     }
@@ -287,23 +250,6 @@ impl App {
             Some(service) => self.view.load().size_of(service),
         };
         self.lanes.run(instances, work).await
-    }
-
-    fn recorder(&self) -> Option<&CallerRecorder> {
-        self.link.get()?.callers.recorder()
-    }
-
-    fn history(&self) -> Option<&HistoryReader> {
-        self.link.get()?.history.as_ref()
-    }
-
-    fn reloaded(&self) -> &ReloadedParts {
-        static NEVER: LazyLock<ReloadedParts> = LazyLock::new(ReloadedParts::default);
-        self.link.get().map_or(&NEVER, |link| &link.reloaded)
-    }
-
-    fn key_status(&self) -> Arc<KeyStatus> {
-        self.link.get().map(|link| link.key_status.load_full()).unwrap_or_default()
     }
 
     /// The current time, computed from the wall clock at the start.
@@ -334,9 +280,12 @@ pub type Answering = Either<Ready<ApiResponse>, Pin<Box<dyn Future<Output = ApiR
 type ApiResponse = Result<http::Response<Body>, Infallible>;
 
 impl Api {
-    /// Creates the API.
-    pub fn new(context: Context) -> Self {
+    pub(crate) fn new(context: Context) -> Self {
         Self(Arc::new(App::new(context)))
+    }
+
+    pub(crate) fn view(&self) -> &ViewReader {
+        &self.0.view
     }
 
     /// The meters that `/metrics` reports, also for the pools of the agent's servers.
@@ -344,17 +293,12 @@ impl Api {
         &self.0.pools
     }
 
-    /// Call this before the first request. It is a separate step because the released `Wiring::api` builds the API.
-    pub(crate) fn attach(&self, link: impl Into<Arc<AgentLink>>) {
-        self.0.link.get_or_init(|| link.into());
-    }
-
     pub(crate) fn reader(&self) -> ClusterReader {
         self.0.reader()
     }
 
     pub(crate) fn recorder(&self) -> Option<CallerRecorder> {
-        self.0.recorder().cloned()
+        self.0.callers.recorder().cloned()
     }
 
     /// Answers a request to the metrics listener at `port`.

@@ -5,7 +5,7 @@
 //! [over a socket](crate::client::testing).
 
 use crate::api::access::Access;
-use crate::api::{AgentLink, Api, Context, HistoryReader, Limits, LogFeed, MoreMetrics, StaticInfo};
+use crate::api::{Api, Context, HistoryReader, Limits, LogFeed, StaticInfo};
 use crate::callers::{CallerRecorder, CallerSurveyor, RestoredCallers};
 use crate::core::ForceLeaveError;
 use crate::core::local::{apply, holders};
@@ -73,7 +73,6 @@ pub(crate) struct World {
     pub(crate) config_fault: Arc<Mutex<Option<String>>>,
     /// The views of linked clusters.
     pub(crate) clusters: Readers,
-    link: Option<Arc<AgentLink>>,
     history: HistoryTap,
 }
 
@@ -307,16 +306,6 @@ impl World {
         let history = HistoryTap(Arc::new(Mutex::new(stored.start(1 << 20, view.clone()).expect("starts"))));
         let recorder =
             CallerRecorder::new(RestoredCallers::none(Instant::START), view.clone(), Clock::start());
-        let link = AgentLink {
-            key_status: Arc::default(),
-            network_facts: Arc::default(),
-            reloaded: Arc::default(),
-            history: Some(HistoryReader::new(stored)),
-            // A survey needs gossip.
-            callers: CallerSurveyor::new(key("n1"), Some(recorder), Steps::without_loop()),
-            service_metrics: Default::default(),
-            forecast_restart: Box::new(|| Box::pin(async { Default::default() })),
-        };
         let (builder, config_fault) = (Arc::new(Mutex::new(builder)), Arc::default());
         let (requests, received) = mpsc::channel(16);
         let (shared, fault) = (Arc::clone(&builder), Arc::clone(&config_fault));
@@ -331,32 +320,29 @@ impl World {
         };
         tokio::spawn(stand_in.run(received));
         let logs = LogFeed::default();
-        let more_metrics = MoreMetrics::default();
-        let context = Context { view, requests, info, more_metrics, logs: Some(logs.clone()), access };
-        let link = Some(Arc::new(link));
-        let world = Self {
-            router: axum::Router::new(),
-            builder,
-            logs,
-            context,
-            config_fault,
-            clusters,
-            link,
-            history,
+        let context = Context {
+            view,
+            requests,
+            info,
+            more_metrics: Arc::new(|_| {}),
+            logs: Some(logs.clone()),
+            access,
+            key_status: Arc::default(),
+            network_facts: Arc::default(),
+            reloaded: Arc::default(),
+            history: Some(HistoryReader::new(stored)),
+            // A survey needs gossip.
+            callers: CallerSurveyor::new(key("n1"), Some(recorder), Steps::without_loop()),
+            service_metrics: Default::default(),
+            forecast_restart: Arc::new(|| Box::pin(async { Default::default() })),
         };
-        Self { router: router(world.api()), ..world }
-    }
-
-    /// The same with the API as a program gets it from [`Api::new`]. Like an agent of an earlier release, it has no claims.
-    pub(crate) fn unlinked(self) -> Self {
-        Self { router: router(Api::new(self.context.clone())), link: None, ..self }
+        let router = router(Api::new(context.clone()));
+        Self { router, builder, logs, context, config_fault, clusters, history }
     }
 
     /// A further API of this agent.
     pub(crate) fn api(&self) -> Api {
-        let api = Api::new(self.context.clone());
-        self.link.iter().for_each(|link| api.attach(Arc::clone(link)));
-        api
+        Api::new(self.context.clone())
     }
 
     /// The agent after a restart. It has the same data, and a new log of changes with higher numbers.
@@ -381,8 +367,7 @@ impl World {
         builder.publish();
         let mut info = self.context.info.clone();
         info.started_unix_ms += 1;
-        let world = Self::begin(builder, view, old.local().clone(), info, Arc::clone(&self.context.access));
-        if self.link.is_some() { world } else { world.unlinked() }
+        Self::begin(builder, view, old.local().clone(), info, Arc::clone(&self.context.access))
     }
 
     pub(crate) fn edit(&self, edit: impl FnOnce(&mut ViewBuilder)) {

@@ -6,7 +6,7 @@ use super::service::{RunningInstance, registration};
 use super::shop::{DemoHost, DemoInstance};
 use crate::agent::AgentArgs;
 use crate::client::{Client, LookupPurpose};
-use crate::guests::{ApiFactory, GuestAgent};
+use crate::guests::GuestAgent;
 use crate::testing::Network;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,8 +28,6 @@ pub(super) struct Site {
     pub(super) profile: &'static str,
     pub(super) network: Arc<Network>,
     pub(super) news: mpsc::Sender<Dated>,
-    /// Creates the API of an agent.
-    pub(super) api: ApiFactory,
 }
 
 /// One host.
@@ -134,7 +132,7 @@ impl Machine {
             profile: Some(site.profile.to_owned()),
             ..AgentArgs::default()
         };
-        let agent = GuestAgent::start(&args, site.api.clone(), &site.network, self.host.index(), || {}).await;
+        let agent = GuestAgent::start(&args, &site.network, self.host.index(), || {}).await;
         let mut process =
             DemoProcess { agent: agent.map_err(|error| error.to_string())?, _observer: JoinSet::new() };
         process._observer.spawn(observer::observe(

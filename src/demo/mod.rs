@@ -32,9 +32,6 @@ mod view;
 
 pub use args::DemoArgs;
 
-use crate::agent::ApiParts;
-use crate::api::Api;
-use crate::guests::ApiFactory;
 use script::ScriptStep;
 use shop::HOSTS;
 use stage::DemoStage;
@@ -42,7 +39,6 @@ use std::io::{self, IsTerminal, Write, stdin, stdout};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, PoisonError};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Threads for shoppers, services and observers; agents have their own.
@@ -57,18 +53,9 @@ enum DemoOutcome {
     Failure,
 }
 
-/// Runs the demonstration until it ends or the user quits. `api` creates the API of each agent. Takes the
-/// full terminal if there is one, unless `args` ask for plain text.
-pub fn run<F>(args: &DemoArgs, api: F, out: &mut dyn Write, err: &mut dyn Write) -> ExitCode
-where
-    F: Fn(ApiParts) -> Api + Clone + Send + 'static,
-{
-    // The lock makes up for `F` not being `Sync`.
-    let api = Mutex::new(api);
-    run_with(args, Arc::new(move |parts| api.lock().unwrap_or_else(PoisonError::into_inner)(parts)), out, err)
-}
-
-fn run_with(args: &DemoArgs, api: ApiFactory, out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
+/// Runs the demonstration until it ends or the user quits. Takes the full terminal if there is one, unless `args`
+/// ask for plain text.
+pub fn run(args: &DemoArgs, out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
     let print_error = |err: &mut dyn Write, error: &str| {
         // If standard error is closed as well, the exit code has to suffice.
         writeln!(err, "shoal: {error}").ok();
@@ -88,7 +75,7 @@ fn run_with(args: &DemoArgs, api: ApiFactory, out: &mut dyn Write, err: &mut dyn
             return ExitCode::FAILURE;
         }
     };
-    let outcome = runtime.block_on(play(args, steps, api, out));
+    let outcome = runtime.block_on(play(args, steps, out));
     runtime.shutdown_background();
     match outcome {
         Ok(DemoOutcome::Success) => ExitCode::SUCCESS,
@@ -103,7 +90,6 @@ fn run_with(args: &DemoArgs, api: ApiFactory, out: &mut dyn Write, err: &mut dyn
 async fn play(
     args: &DemoArgs,
     steps: Option<Vec<ScriptStep>>,
-    api: ApiFactory,
     out: &mut dyn Write,
 ) -> Result<DemoOutcome, String> {
     // Handle signals before anything is bound or written, so that an early signal leaves no files.
@@ -113,7 +99,7 @@ async fn play(
         "local" => "local",
         _ => "lan",
     };
-    let mut stage = DemoStage::new(profile, api)?;
+    let mut stage = DemoStage::new(profile)?;
     let opened = tokio::select! {
         opened = stage.open() => opened.map(|()| true),
         () = signals.next() => Ok(false),

@@ -8,7 +8,7 @@ use super::script::{Act, MaintenanceTarget};
 use super::shop::{DemoHost, HOSTS};
 use super::shoppers::Shoppers;
 use super::truth::{DemoAgentState, Truth};
-use crate::guests::{ApiFactory, remove_directory};
+use crate::guests::remove_directory;
 use crate::testing::Network;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -41,7 +41,7 @@ pub(super) struct DemoStage {
 
 impl DemoStage {
     /// Prepares the shop; nothing runs yet.
-    pub(super) fn new(profile: &'static str, api: ApiFactory) -> Result<Self, String> {
+    pub(super) fn new(profile: &'static str) -> Result<Self, String> {
         let dir = tempfile::Builder::new()
             .prefix("shoal-demo-")
             .tempdir()
@@ -51,7 +51,7 @@ impl DemoStage {
         let (to_requests, requests) = mpsc::channel(NEWS_MAX);
         let machines =
             DemoHost::all().map(|host| Machine::new(host, dir.path())).collect::<Result<_, _>>()?;
-        let site = Site { dir: dir.path().to_owned(), profile, network, news: to_news, api };
+        let site = Site { dir: dir.path().to_owned(), profile, network, news: to_news };
         Ok(Self {
             board: DemoModel::new(Duration::ZERO),
             began: Instant::now(),

@@ -5,7 +5,7 @@ use super::args::HostSpec;
 use super::directory::{HostDescription, KEY_FILE};
 use super::faults::{NetworkFaults, UplinkFaults};
 use super::isolation::{self, IsolatedNetwork, NetworkStack};
-use crate::agent::{AgentArgs, ApiParts};
+use crate::agent::AgentArgs;
 use crate::edge::guest::GuestHost;
 use crate::guests::GuestAgent;
 use crate::testing::Network;
@@ -260,14 +260,7 @@ impl SandboxCluster {
         if host.outage().is_some() {
             host.kill_agent().await;
             host.args.join = join;
-            let started = GuestAgent::start(
-                &host.args,
-                Arc::new(ApiParts::into_api),
-                &self.network,
-                number,
-                prepare_thread,
-            )
-            .await;
+            let started = GuestAgent::start(&host.args, &self.network, number, prepare_thread).await;
             host.agent =
                 Some(started.with_context(|| format!("cannot start the agent of {}", host.boot.name))?);
         }

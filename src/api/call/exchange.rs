@@ -85,7 +85,7 @@ impl Call {
         target: impl FnOnce() -> Option<ChangeTarget>,
         reason: Option<&str>,
     ) -> Option<PendingChange<'_>> {
-        let history = &self.app.history()?.history;
+        let history = &self.app.history.as_ref()?.history;
         let author = match self.caller.peer {
             Caller::Unix { uid, pid, .. } => ChangeAuthor::Process { uid, pid, program: None },
             Caller::Tcp(addr) => {

@@ -52,7 +52,7 @@ impl App {
         caller: Caller,
         headers: &HeaderMap,
     ) -> Option<RecordedCaller<&CallerRecorder>> {
-        let recorder = self.recorder()?;
+        let recorder = self.callers.recorder()?;
         let purpose = headers.get(&PURPOSE_HEADER).map_or(&[][..], |value| value.as_bytes());
         let is_template = purpose.eq_ignore_ascii_case(b"template");
         (!purpose.eq_ignore_ascii_case(b"monitor")).then(|| RecordedCaller {
@@ -108,7 +108,7 @@ impl Call {
 
     /// Notes that `shoal consul` runs on this host, so that services may have callers that only Consul sees.
     pub(crate) fn note_consul(&self) {
-        if let Some(recorder) = self.app.recorder() {
+        if let Some(recorder) = self.app.callers.recorder() {
             let (interface, source) = (LookupInterface::Consul, CallerSource::Unknown);
             recorder.record(
                 &self.app.view.load(),
@@ -120,7 +120,7 @@ impl Call {
 
     /// Notes that the caller provides a service, so that its own lookups are attributed to that service.
     pub(crate) fn note_provider(&self, service: &str, is_holder: bool) {
-        if let Some(recorder) = self.app.recorder() {
+        if let Some(recorder) = self.app.callers.recorder() {
             recorder.note_provider(self.caller.peer.source(), service, is_holder);
         }
     }

@@ -21,9 +21,9 @@ impl App {
         let mut warnings = Vec::new();
         if is_for_administrator {
             warnings.extend(
-                self.reloaded().failure.load().iter().map(|error| format!("the last reload failed: {error}")),
+                self.reloaded.failure.load().iter().map(|error| format!("the last reload failed: {error}")),
             );
-            warnings.extend(self.reloaded().remarks.load().iter().cloned());
+            warnings.extend(self.reloaded.remarks.load().iter().cloned());
             warnings.extend(self.keyring_warnings());
         }
         warnings.extend(self.local_warnings(false));
@@ -31,7 +31,7 @@ impl App {
     }
 
     pub(crate) fn reload_warnings(&self) -> Vec<String> {
-        let reloaded = self.reloaded();
+        let reloaded = &self.reloaded;
         [reloaded.warnings.load().to_vec(), reloaded.remarks.load().to_vec(), self.local_warnings(true)]
             .concat()
     }

@@ -26,7 +26,7 @@ pub(crate) const READERS_MAX: usize = 16;
 
 /// The format of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LogStyle {
+pub(crate) enum LogStyle {
     /// Text for people.
     Text,
     /// A JSON object.
@@ -53,7 +53,7 @@ struct LogFeedInner {
 
 /// Distributes log lines to readers. The logger and the API share it. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct LogFeed(Arc<LogFeedInner>);
+pub(crate) struct LogFeed(Arc<LogFeedInner>);
 
 impl fmt::Debug for LogFeed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -81,7 +81,7 @@ impl LogFeed {
     }
 
     /// The most detailed level that is currently read in this style; `None` if there is no reader.
-    pub fn wanted(&self, style: LogStyle) -> Option<Level> {
+    pub(crate) fn wanted(&self, style: LogStyle) -> Option<Level> {
         match self.level_of(style).load(Ordering::Relaxed) {
             0 => None,
             1 => Some(Level::ERROR),
@@ -93,7 +93,7 @@ impl LogFeed {
     }
 
     /// Sends a complete line, including its newline, to all readers of this level and style.
-    pub fn publish(&self, level: Level, style: LogStyle, line: &[u8]) {
+    pub(crate) fn publish(&self, level: Level, style: LogStyle, line: &[u8]) {
         if rank(level) > self.level_of(style).load(Ordering::Relaxed) {
             return;
         }
@@ -108,7 +108,7 @@ impl LogFeed {
     }
 
     /// Total number of lines that readers lost because they were too slow.
-    pub fn lost(&self) -> u64 {
+    pub(crate) fn lost(&self) -> u64 {
         self.0.lost.load(Ordering::Relaxed)
     }
 

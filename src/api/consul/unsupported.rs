@@ -25,7 +25,7 @@ pub(crate) fn refuse(call: &Call, thing: &str) -> HandlerResult {
 async fn block(call: &Call, options: &ReadOptions) -> Result<(), Failure> {
     tokio::select! {
         view = call.app.view_after(call.caller.peer, options.index, options.wait, IndexScope::Nothing) => view.map(drop),
-        () = call.app.reloaded().consul.until_set(), if call.is_forwardable => Ok(()),
+        () = call.app.reloaded.consul.until_set(), if call.is_forwardable => Ok(()),
     }
 }
 

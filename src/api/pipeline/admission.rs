@@ -37,7 +37,7 @@ impl Admission {
         let method = if parts.method == Method::HEAD { &Method::GET } else { &parts.method };
         if route.forwarding == Forwarding::Consul
             && (ANY.contains(method) || method == Method::OPTIONS)
-            && let Some(servers) = app.reloaded().consul.servers()
+            && let Some(servers) = app.reloaded.consul.servers()
         {
             let permission = Permission::Consul { is_read: method.is_safe() };
             return Self { consul: Some(servers), ..Self::new(app, parts, permission) };

@@ -28,8 +28,7 @@ pub(crate) enum CallerListing {
 }
 
 pub(crate) async fn list(call: &Call, listing: CallerListing) -> HandlerResult {
-    let surveyor =
-        &call.app.link.get().ok_or_else(|| Failure::not_found("This agent cannot ask for callers"))?.callers;
+    let surveyor = &call.app.callers;
     if !["", &call.app.info.datacenter].contains(&call.query.get("dc")) {
         let cluster = call.query.get("dc");
         return Err(Failure::bad(format!(
@@ -110,7 +109,7 @@ pub(crate) async fn keep_template_current(mut call: Call) -> HandlerResult {
     let off = || {
         Failure::new(StatusCode::CONFLICT, "this agent records no callers: expected record_callers = true")
     };
-    let recorder = call.app.recorder().ok_or_else(off)?;
+    let recorder = call.app.callers.recorder().ok_or_else(off)?;
     let permit = call.app.waiter_permit(call.caller.peer)?;
     let cluster = wanted_cluster(&call.query, &call.app.info.datacenter).unwrap_or_default();
     let (interface, source) = (LookupInterface::Template, call.caller.peer.source());

@@ -13,9 +13,10 @@ use crate::model::EntryKey;
 use crate::model::{Examination, NetworkFacts, RestartForecast};
 use crate::request::Request;
 use futures_util::future::BoxFuture;
+use std::sync::Arc;
 
 /// Compares the running agent with its files.
-pub(crate) type ForecastRestart = Box<dyn Fn() -> BoxFuture<'static, RestartForecast> + Send + Sync>;
+pub(crate) type ForecastRestart = Arc<dyn Fn() -> BoxFuture<'static, RestartForecast> + Send + Sync>;
 
 #[derive(serde::Serialize)]
 struct WholeDiagnostic<'a> {
@@ -24,7 +25,7 @@ struct WholeDiagnostic<'a> {
     network: &'a NetworkFacts,
     certificate_defects: Vec<String>,
     consul_servers: Vec<ServerDiagnosis>,
-    restart: Option<RestartForecast>,
+    restart: RestartForecast,
     refusals: Vec<RefusalEntry>,
     restricts_changes: bool,
     warnings: Vec<String>,
@@ -42,20 +43,20 @@ pub(crate) async fn collect(call: Call) -> HandlerResult {
         vec![member.ok_or_else(unknown)?.record.name.clone()]
     };
     let consul_servers = async {
-        match call.app.reloaded().consul.servers() {
+        match call.app.reloaded.consul.servers() {
             Some(servers) => Box::pin(servers.diagnose()).await,
             None => Vec::new(),
         }
     };
     let restart = async {
-        let mut forecast = (call.app.link.get()?.forecast_restart)().await;
+        let mut forecast = (call.app.forecast_restart)().await;
         if !call.may(Permission::Administer) {
             forecast.hide_errors();
         }
-        Some(forecast)
+        forecast
     };
     if call.query.has("restart-only") {
-        let (version, sources) = (&call.app.info.agent_version, &call.app.reloaded().sources);
+        let (version, sources) = (&call.app.info.agent_version, &call.app.reloaded.sources);
         return json(
             &serde_json::json!({ "restart": restart.await, "version": version, "sources": sources }),
             false,
@@ -64,13 +65,13 @@ pub(crate) async fn collect(call: Call) -> HandlerResult {
     let (found, consul_servers, restart) =
         tokio::join!(call.ask(|reply| Request::Examine(nodes, reply)), consul_servers, restart);
     let found = found?.map_err(refused)?;
-    let network = call.app.link.get().map(|link| link.network_facts.load_full()).unwrap_or_default();
+    let network = call.app.network_facts.load_full();
     let registrars = super::registrars::troubles(&call.app.view.load());
     let network = NetworkFacts { registrars, ..NetworkFacts::clone(&network) };
     let certificate_defects = certificate_defects(&call).await;
     let mut warnings = call.app.standing_warnings(call.may(Permission::Administer));
     // A certificate is renewed without a reload, so the remark about it may be outdated.
-    let certificates = call.app.reloaded().certificates.load();
+    let certificates = call.app.reloaded.certificates.load();
     warnings.retain(|warning| !certificates.first_defects.contains(warning));
     let refusals = if call.may(Permission::Callers) { current_refusals(&call.app) } else { Vec::new() };
     json(
@@ -96,7 +97,7 @@ pub(crate) fn refusals(call: &Call) -> HandlerResult {
 
 /// Why peers refuse certificates of this agent, as their files are now.
 async fn certificate_defects(call: &Call) -> Vec<String> {
-    let certificates = call.app.reloaded().certificates.load_full();
+    let certificates = call.app.reloaded.certificates.load_full();
     let read = move || certificates.defects();
     // That fails only while the runtime shuts down.
     task::spawn_blocking(read).await.unwrap_or_default()

@@ -16,6 +16,7 @@ const LISTED_MAX: usize = 100_000;
 const QUERIES_MAX: usize = 2;
 
 /// The history, and the queue of its queries.
+#[derive(Clone)]
 pub(crate) struct HistoryReader {
     pub(crate) history: History,
     queries: Arc<Semaphore>,
@@ -36,7 +37,7 @@ impl Call {
         let off = || {
             Failure::new(StatusCode::CONFLICT, "this agent keeps no history: expected history_max_mb above 0")
         };
-        let reader = self.app.history().ok_or_else(off)?;
+        let reader = self.app.history.as_ref().ok_or_else(off)?;
         if !["", &self.app.info.datacenter].contains(&self.query.get("dc")) {
             return Err(Failure::bad(format!(
                 "dc={}: an agent has the history of its own cluster only",

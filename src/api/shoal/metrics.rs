@@ -81,19 +81,19 @@ pub(crate) fn prometheus(app: &App) -> HandlerResult {
     }
     out.histogram("shoal_propagation_seconds", &status.propagation);
     out.histogram("shoal_loop_late_seconds", &status.loop_late);
-    app.link.get().map(|link| link.service_metrics).unwrap_or_default().expose(&view, &mut out);
-    app.history().into_iter().for_each(|reader| reader.history.expose(&mut out));
-    out.value("shoal_reload_failed", u8::from(app.reloaded().failure.load().is_some()));
-    app.reloaded().certificates.load_full().expose(&mut out);
+    app.service_metrics.expose(&view, &mut out);
+    app.history.as_ref().into_iter().for_each(|reader| reader.history.expose(&mut out));
+    out.value("shoal_reload_failed", u8::from(app.reloaded.failure.load().is_some()));
+    app.reloaded.certificates.load_full().expose(&mut out);
     super::protect::expose(&view, &mut out);
     app.counts.expose(&mut out);
     app.access.expose(&mut out);
     app.xds.expose(&mut out);
     app.xds.measure_pool(&app.pools);
     app.consul_presence.measure_pool(&app.pools);
-    ConsulServers::measure_pools(app.reloaded().consul.servers().as_deref(), &app.pools);
+    ConsulServers::measure_pools(app.reloaded.consul.servers().as_deref(), &app.pools);
     app.pools.expose(&mut out);
-    app.more_metrics.append(&mut out);
+    (app.more_metrics)(&mut out);
     let body = out.into_text();
     let mut reply = text(StatusCode::OK, body);
     let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");

@@ -52,7 +52,7 @@ impl MigrationGoal {
 }
 
 pub(crate) fn report(call: &Call) -> HandlerResult {
-    let (view, status) = (call.app.view.load(), call.app.key_status());
+    let (view, status) = (call.app.view.load(), call.app.key_status.load_full());
     // The deadline follows the wall clock, also after that has stepped.
     let unix_ms = u64::try_from(crate::edge::unix_time().as_millis()).unwrap_or(u64::MAX);
     let migration =

@@ -268,7 +268,7 @@ async fn every_route_has_a_rule_and_admits_exactly_its_callers() {
             for case in cases(FORWARDED.contains(&path)) {
                 access.set_policy(case.policy());
                 let servers = || ConsulServers::new(vec![absent.clone()], &TlsSettings::default(), None);
-                api.0.reloaded().consul.set(case.has_consul.then(servers));
+                api.0.reloaded.consul.set(case.has_consul.then(servers));
                 let is_refused = case.is_refused(&api, method, &target).await;
                 if is_refused == case.is_allowed(method, rule, case.has_consul) {
                     wrong.push(format!("{method} {target}: {case:?}"));

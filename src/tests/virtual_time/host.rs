@@ -9,7 +9,7 @@ use super::plan::{DayPlan, JoinStyle, OutageKind, OutageTiming, Workload};
 use super::process::SimulatedProcess;
 use super::requests::DNS_PORT;
 use super::timeline::{exercise, fail, note_missed_fault, now, require, sleep_until, tell};
-use crate::agent::{AgentArgs, AgentConfig, ApiParts, Running, Shell, Wiring};
+use crate::agent::{AgentArgs, AgentConfig, Running, Shell, Wiring};
 use crate::model::KeyMaterial;
 use crate::model::protection::ServiceKey;
 use crate::sim::HostId;
@@ -328,18 +328,14 @@ impl DayHost {
         let process = SimulatedProcess::start(id, self.proxy_file(), Rc::new(on_turn));
         let config_files =
             ["agent.toml", "services.toml", "protect.toml"].map(|name| self.dir.join(name)).to_vec();
-        let api = |parts: ApiParts| {
-            day.judge.borrow_mut().note_start(id, parts.view.clone());
-            parts.into_api()
-        };
         let agent = process.enter(|| {
             let config =
                 AgentConfig::load(&AgentArgs { config_files, ..AgentArgs::default() }).expect("is valid");
-            Shell::start(
-                config,
-                Wiring { runtime: &tokio::runtime::Handle::current(), api, log: None, interference: None },
-            )
+            Shell::start(config, Wiring::new(&tokio::runtime::Handle::current()))
         });
+        if let Ok(agent) = &agent {
+            day.judge.borrow_mut().note_start(id, agent.api().view().clone());
+        }
         (process, agent.map_err(|error| error.to_string()))
     }
 
