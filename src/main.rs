@@ -33,9 +33,6 @@ enum MainCommand {
 
     #[command(flatten)]
     Ask(shoal::cli::Command),
-
-    #[command(flatten)]
-    Extra(shoal::cli::ExtraCommand),
 }
 
 #[derive(Subcommand)]
@@ -77,7 +74,6 @@ fn main() -> ExitCode {
             // Standard output alone would make a system call of every line of a table.
             shoal::cli::execute(command, Shoal::command(), &mut BufWriter::new(out), &mut err).into()
         }
-        Ok(MainCommand::Extra(command)) => shoal::cli::execute_extra(command, &mut out, &mut err).into(),
         Err(exit) => exit.into(),
     }
 }

@@ -61,7 +61,7 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
 
-/// The commands. To add more, a program can flatten this enum into its own subcommand enum.
+/// The commands of this module. `main` adds those that run agents.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Register a service instance on this host
@@ -127,12 +127,6 @@ pub enum Command {
     Completions(completions::Completions),
     /// Print the manual page
     Man(completions::Man),
-}
-
-/// Further commands. [`Command`] is exhaustive, so it cannot get them.
-#[derive(Debug, Subcommand)]
-#[non_exhaustive]
-pub enum ExtraCommand {
     /// Run a command, and keep it registered as a service until it exits
     #[command(mut_arg("command", |command| command.required(true)), after_help = run::RUN_HELP)]
     Run(Box<run::Heartbeat>),
@@ -149,14 +143,6 @@ pub enum ExtraCommand {
     /// Make keys for protected services, and list what their rules hide
     #[command(subcommand)]
     Protect(protect::ProtectCommand),
-}
-
-#[derive(Subcommand)]
-enum AnyCommand {
-    #[command(flatten)]
-    Basic(Box<Command>),
-    #[command(flatten)]
-    Extra(ExtraCommand),
 }
 
 /// Renders a template if this process was started as a template worker. Call this first in `main`, and exit
@@ -186,7 +172,7 @@ pub fn run_worker() -> Option<ExitCode> {
 #[command(name = "shoal", version = crate::VERSION, about = "A service directory with no servers", propagate_version = true)]
 struct Commands {
     #[command(subcommand)]
-    command: AnyCommand,
+    command: Command,
 }
 
 /// Parses `args`, which begin with the program's name, and executes the command.
@@ -197,8 +183,7 @@ where
 {
     let args: Vec<OsString> = args.into_iter().map(Into::into).collect();
     match parse::<Commands>(&args, |_, _| None, out, err).map(|parsed| parsed.command) {
-        Ok(AnyCommand::Basic(command)) => execute(*command, Commands::command(), out, err),
-        Ok(AnyCommand::Extra(command)) => execute_extra(command, out, err),
+        Ok(command) => execute(command, Commands::command(), out, err),
         Err(exit) => exit,
     }
 }
@@ -212,7 +197,8 @@ pub fn report_parse_error<'a>(error: &clap::Error, out: &'a mut dyn Write, err: 
     exit
 }
 
-/// Executes a command. `program` describes the whole program, for completions and the manual.
+/// Executes a command. `program` describes the whole program, for completions and the manual. A command that shows
+/// the catalog ends with a warning if the agent may have only a part of it.
 pub fn execute(command: Command, program: clap::Command, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
     let shows_catalog = matches!(
         command,
@@ -223,32 +209,8 @@ pub fn execute(command: Command, program: clap::Command, out: &mut dyn Write, er
             | Command::Rtt(_)
             | Command::Checks(_)
             | Command::ForceLeave(_)
+            | Command::Callers(_)
     );
-    run_to_end(async |output| dispatch(command, program, output).await, shows_catalog, out, err)
-}
-
-/// Executes one of the further commands.
-pub fn execute_extra(command: ExtraCommand, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
-    let shows_catalog = matches!(command, ExtraCommand::Callers(_));
-    let dispatch = async |output: &mut Output<'_>| match command {
-        ExtraCommand::Callers(args) => callers::callers(*args, output).await,
-        ExtraCommand::History(args) => history::history(*args, output).await,
-        ExtraCommand::Migration(args) => migration::migration(args, output).await,
-        ExtraCommand::Protect(command) => protect::protect(command, output).await,
-        ExtraCommand::Run(args) => run::heartbeat(*args, output).await,
-        ExtraCommand::Status(args) => status::status(args, output).await,
-        ExtraCommand::Wait(args) => wait::wait(args, output).await,
-    };
-    run_to_end(dispatch, shows_catalog, out, err)
-}
-
-/// A command that `shows_catalog` ends with a warning if the agent may have only a part of it.
-fn run_to_end(
-    command: impl AsyncFnOnce(&mut Output<'_>) -> Result<Exit, CliFailure>,
-    shows_catalog: bool,
-    out: &mut dyn Write,
-    err: &mut dyn Write,
-) -> Exit {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -257,7 +219,7 @@ fn run_to_end(
         }
     };
     let mut output = Output::new(out, err).on_terminal(crate::screen::width());
-    let done = runtime.block_on(command(&mut output));
+    let done = runtime.block_on(dispatch(command, program, &mut output));
     if let Some(agent) = output.agent.take()
         && shows_catalog
     {
@@ -313,5 +275,12 @@ async fn dispatch(
         Command::Simulate(args) => simulate::simulate(&args, output).await,
         Command::Completions(args) => completions::completions(&args, program, output).await,
         Command::Man(args) => completions::man(&args, program, output),
+        Command::Run(args) => run::heartbeat(*args, output).await,
+        Command::Wait(args) => wait::wait(args, output).await,
+        Command::Migration(args) => migration::migration(args, output).await,
+        Command::Status(args) => status::status(args, output).await,
+        Command::History(args) => history::history(*args, output).await,
+        Command::Callers(args) => callers::callers(*args, output).await,
+        Command::Protect(command) => protect::protect(command, output).await,
     }
 }

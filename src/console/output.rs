@@ -139,6 +139,8 @@ impl<'a> Output<'a> {
 
     /// Prints an error on standard error.
     pub(crate) fn error(&mut self, text: impl Display) {
+        // Both streams often go to one terminal, and the result is buffered. The last flush reports a failure.
+        self.out.flush().ok();
         // A closed standard error must not change the exit code.
         writeln!(self.err, "shoal: {}", visible(&abridged(&without_keys(&text.to_string())))).ok();
     }
