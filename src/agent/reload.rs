@@ -71,7 +71,7 @@ pub(super) fn prepare(
     let checked = CheckedDefinitions::new(agent, new.definitions(), now).map_err(RequestError::Reload)?;
     checked.log_left_out();
     // With rules for names, the cause may be a user who must not be able to prevent a reload.
-    let is_strict = new.access().policy().terms.rules.register.is_none();
+    let is_strict = new.access().policy().rules.register.is_none();
     if is_strict && !checked.left_out.is_empty() {
         // A mistake that the agent has started with does not block other changes.
         let known = CheckedDefinitions::new(agent, current, now).map(|it| it.left_out).unwrap_or_default();
@@ -142,11 +142,11 @@ pub(super) fn apply(
     let policy = current.access().policy();
     if policy != before {
         tracing::info!(
-            rules = (&policy.terms.rules, &policy.callers, &policy.consul, &policy.trusted)
-                != (&before.terms.rules, &before.callers, &before.consul, &before.trusted),
-            token = (&policy.terms.token, &policy.named, policy.mode)
-                != (&before.terms.token, &before.named, before.mode),
-            http_hosts = policy.terms.hosts != before.terms.hosts,
+            rules = (&policy.rules, &policy.callers, &policy.consul, &policy.trusted)
+                != (&before.rules, &before.callers, &before.consul, &before.trusted),
+            token =
+                (&policy.token, &policy.named, policy.mode) != (&before.token, &before.named, before.mode),
+            http_hosts = policy.hosts != before.hosts,
             "changed the access rules of the API"
         );
     }

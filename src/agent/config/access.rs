@@ -9,7 +9,7 @@ use super::{ConfigFault, Origin, Place, RawConfig, Remark};
 use crate::api::ReloadedParts;
 use crate::api::access::policy::{AccessPolicy, TokenMode};
 use crate::api::access::tokens::TokenName;
-use crate::api::access::{Access, Allowed, Principal, Rules, Terms};
+use crate::api::access::{Access, Allowed, Principal, Rules};
 use crate::model::NodeName;
 use crate::outbound::OwnCertificate;
 use nix::unistd::{Group, User};
@@ -143,7 +143,9 @@ impl AccessConfig {
     pub(in crate::agent) fn policy(&self) -> AccessPolicy {
         let hosts = self.hosts.iter().chain(&self.own_names).cloned().collect();
         AccessPolicy {
-            terms: Terms { rules: self.rules.clone(), token: self.tokens.shared().cloned(), hosts },
+            rules: self.rules.clone(),
+            token: self.tokens.shared().cloned(),
+            hosts,
             mode: self.tokens.mode,
             has_token_file: self.tokens.has_token_file,
             named: self.tokens.named(),
@@ -262,12 +264,9 @@ impl At<'_> {
                 toml::Value::Integer(number) => number.to_string(),
                 _ => return Err(self.fault(value, ALLOWED_WANT.to_owned())),
             };
-            // `Principal` is released, so a named token is matched by its word.
-            if word.strip_prefix(TokenName::PREFIX).and_then(TokenName::new).is_none() {
-                allowed
-                    .principals
-                    .push(principal(&word).ok_or_else(|| self.fault(value, ALLOWED_WANT.to_owned()))?);
-            }
+            allowed
+                .principals
+                .push(principal(&word).ok_or_else(|| self.fault(value, ALLOWED_WANT.to_owned()))?);
             allowed.words.push(word);
         }
         Ok(allowed)
@@ -275,6 +274,9 @@ impl At<'_> {
 }
 
 fn principal(word: &str) -> Option<Principal> {
+    if let Some(name) = word.strip_prefix(TokenName::PREFIX) {
+        return TokenName::new(name).map(Principal::Token);
+    }
     match (word, word.strip_prefix('@')) {
         ("*", _) => Some(Principal::Anybody),
         ("tcp", _) => Some(Principal::Tcp),

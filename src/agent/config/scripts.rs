@@ -50,18 +50,17 @@ impl ScriptConfig {
             return Ok(());
         }
         let policy = access.policy();
-        let terms = &policy.terms;
         let tcp = Caller::Tcp(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
         let way = match access.open_places().next() {
             Some((key, place))
-                if policy.mode == TokenMode::Ignored && terms.rules.let_register_checks(tcp) =>
+                if policy.mode == TokenMode::Ignored && policy.rules.let_register_checks(tcp) =>
             {
                 format!(
                     "http_token_file (--http-token-file FILE), since {key} = {place} accepts every user of this host"
                 )
             }
             // An unknown caller stands for any user.
-            _ if socket_mode & OTHERS_WRITE != 0 && terms.rules.let_register_checks(Caller::Unknown) => {
+            _ if socket_mode & OTHERS_WRITE != 0 && policy.rules.let_register_checks(Caller::Unknown) => {
                 format!("a socket_mode without access for all, which {socket_mode:04o} gives")
             }
             _ => return Ok(()),

@@ -209,7 +209,7 @@ fn tokens_stay_required_until_a_restart() {
             (crate::api::access::policy::TokenMode::Required, 0),
             "{reason}"
         );
-        let hosts = policy.terms.hosts;
+        let hosts = policy.hosts;
         assert_eq!(hosts.first().map(String::as_str), Some("a.example"));
         assert!(["consul", ".consul"].iter().all(|own| hosts.iter().any(|host| host == own)), "{hosts:?}");
         assert_eq!(current.http().map(|a| a.to_string()).as_deref(), Some("0.0.0.0:8500"));
@@ -482,7 +482,7 @@ fn reads_utf_8_and_utf_16_files_with_byte_order_mark() {
         }
         let config = AgentConfig::load(&args).expect("valid");
         assert_eq!((config.node().as_str(), config.keys()), ("web-1", &[key.clone()][..]));
-        assert!(config.access().policy().terms.token.is_some());
+        assert!(config.access().policy().token.is_some());
         assert_eq!(config.definitions().files().services[0].service.name.as_str(), "größe");
     }
     std::fs::write(path("shoal.toml"), b"node = \"web-1\"\n# B\xfcro\n").expect("writes");

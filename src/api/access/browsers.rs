@@ -10,14 +10,15 @@
 //! A browser reaches the Unix socket through a tunnel. Other clients of the socket send any host, so there the host is
 //! checked only if a header reveals a browser. A rebound GET has no such header.
 
-use super::{AccessDenial, Caller, DenialCause, Terms};
+use super::policy::AccessPolicy;
+use super::{AccessDenial, Caller, DenialCause};
 use http::header::{HOST, ORIGIN};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Uri};
 use std::net::{IpAddr, Ipv6Addr};
 
 /// Denies a request that may come from a page of another site.
-pub(super) fn check(terms: &Terms, peer: Caller, parts: &Parts) -> Result<(), AccessDenial> {
+pub(super) fn check(policy: &AccessPolicy, peer: Caller, parts: &Parts) -> Result<(), AccessDenial> {
     let denial = |text| Err(AccessDenial { cause: DenialCause::Host, text });
     // Node's `fetch` sends `Sec-Fetch-Mode` too, but only browsers send `Sec-Fetch-Site`.
     let is_browser = || parts.headers.contains_key(ORIGIN) || parts.headers.contains_key("sec-fetch-site");
@@ -32,7 +33,7 @@ pub(super) fn check(terms: &Terms, peer: Caller, parts: &Parts) -> Result<(), Ac
             "Permission denied: a web page of {origin:?} sent this request: expected no Origin, or this agent's own"
         ));
     }
-    match terms.check_host(&parts.uri, &parts.headers) {
+    match policy.check_host(&parts.uri, &parts.headers) {
         Ok(()) => Ok(()),
         Err(host) => denial(format!(
             "Permission denied: Host {host:?}: expected an IP address, localhost or a name in http_hosts"
@@ -55,7 +56,7 @@ fn foreign_origin(parts: &Parts) -> Option<String> {
     Some(String::from_utf8_lossy(origin.as_bytes()).chars().take(100).collect())
 }
 
-impl Terms {
+impl AccessPolicy {
     /// The error is the rejected host.
     fn check_host(&self, uri: &Uri, headers: &HeaderMap) -> Result<(), String> {
         let headers = headers.get_all(HOST).iter().map(HeaderValue::as_bytes);

@@ -20,7 +20,7 @@ use crate::view::Exposition;
 use arc_swap::ArcSwap;
 use http::Extensions;
 use http::request::Parts;
-use policy::{AccessPolicy, Permission, TokenMode};
+use policy::{AccessPolicy, Permission};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use tokens::{Credential, Requester, SentTokens, TokenName};
 
 /// The sender of a request. The listener stores it in the extensions of the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Caller {
+pub(crate) enum Caller {
     /// A process on this host, as the kernel identified it when it connected.
     Unix {
         /// The effective user id.
@@ -83,7 +83,7 @@ impl fmt::Display for Caller {
 
 /// A set of callers that a rule can allow.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Principal {
+pub(crate) enum Principal {
     /// `*`: every caller.
     Anybody,
     /// The user with this id.
@@ -97,6 +97,8 @@ pub enum Principal {
     },
     /// `tcp`: all callers over TCP. They need a token if the agent requires one.
     Tcp,
+    /// `token:NAME`: callers that present this named token. [`Requester::passes`] matches them.
+    Token(TokenName),
 }
 
 impl Principal {
@@ -108,18 +110,19 @@ impl Principal {
                 *gid == own || members.contains(&uid)
             }
             (Self::User(_) | Self::Group { .. }, Caller::Tcp(_) | Caller::Unknown)
-            | (Self::Tcp, Caller::Unix { .. } | Caller::Unknown) => false,
+            | (Self::Tcp, Caller::Unix { .. } | Caller::Unknown)
+            | (Self::Token(_), _) => false,
         }
     }
 }
 
 /// The callers that a rule allows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Allowed {
+pub(crate) struct Allowed {
     /// The principals as written in the configuration.
-    pub words: Vec<String>,
+    pub(crate) words: Vec<String>,
     /// The parsed principals.
-    pub principals: Vec<Principal>,
+    pub(crate) principals: Vec<Principal>,
 }
 
 impl Allowed {
@@ -130,21 +133,21 @@ impl Allowed {
 
 /// The access rules from the configuration. A missing rule allows every caller.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Rules {
+pub(crate) struct Rules {
     /// Who may read.
-    pub read: Option<Allowed>,
+    pub(crate) read: Option<Allowed>,
     /// Who may register, change and drain which services. Names are in lower case, and a `*` at the end makes
     /// a name a prefix. The exact name has precedence, then the longest prefix. If there are such rules,
     /// no caller may change a service that matches none of them.
-    pub register: Option<Vec<(String, Allowed)>>,
+    pub(crate) register: Option<Vec<(String, Allowed)>>,
     /// Who may join, leave, mark failed nodes as left, reload, fire events, drain the node, register its
     /// checks, and see the keyring and the callers of services. To change the keyring, a caller must also be root or the agent's user.
-    pub administer: Option<Allowed>,
+    pub(crate) administer: Option<Allowed>,
 }
 
 impl Rules {
     /// Whether `caller` may register checks of the node, or checks of at least one service.
-    pub fn let_register_checks(&self, caller: Caller) -> bool {
+    pub(crate) fn let_register_checks(&self, caller: Caller) -> bool {
         let names = self.register.as_ref();
         self.administer.as_ref().is_none_or(|allowed| allowed.allows(caller))
             || names.is_none_or(|names| names.iter().any(|(_, allowed)| allowed.allows(caller)))
@@ -153,7 +156,7 @@ impl Rules {
 
 /// The secret that callers over TCP must present. `Debug` does not print it.
 #[derive(Clone)]
-pub struct Token(String);
+pub(crate) struct Token(String);
 
 impl PartialEq for Token {
     fn eq(&self, other: &Self) -> bool {
@@ -165,10 +168,10 @@ impl Eq for Token {}
 
 impl Token {
     /// Valid lengths in bytes.
-    pub const BYTES: std::ops::RangeInclusive<usize> = 16..=512;
+    pub(crate) const BYTES: std::ops::RangeInclusive<usize> = 16..=512;
 
     /// Creates a token. It must consist of visible ASCII characters, so that it fits into a header.
-    pub fn new(text: &str) -> Option<Self> {
+    pub(crate) fn new(text: &str) -> Option<Self> {
         let fits = Self::BYTES.contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic());
         fits.then(|| Self(text.to_owned()))
     }
@@ -187,18 +190,6 @@ impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Token")
     }
-}
-
-/// Everything that determines access.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Terms {
-    /// The access rules.
-    pub rules: Rules,
-    /// The token that callers over TCP must present; `None` if they need none.
-    pub token: Option<Token>,
-    /// Host names that callers over TCP may use besides IP addresses and localhost, in lower case.
-    /// `.example.com` stands for all names below that domain.
-    pub hosts: Vec<String>,
 }
 
 /// Why a request was denied, as in the label of `shoal_api_refused_total`.
@@ -225,7 +216,7 @@ impl AccessDenial {
 
 /// Checks the permissions of all requests, and counts rejected ones.
 #[derive(Debug, Default)]
-pub struct Access {
+pub(crate) struct Access {
     policy: ArcSwap<AccessPolicy>,
     /// Signals a new policy.
     changed: tokio::sync::Notify,
@@ -234,37 +225,15 @@ pub struct Access {
 }
 
 impl Access {
-    /// Creates access control with `rules`. Callers over TCP must present `token`, and address an IP address,
-    /// localhost or one of `hosts` (in lower case).
-    pub fn new(rules: Rules, token: Option<Token>, hosts: Vec<String>) -> Self {
-        Self::by(Terms { rules, token, hosts })
+    /// Callers over TCP must present `token`, and address an IP address, localhost or one of `hosts`.
+    #[cfg(test)]
+    pub(crate) fn new(rules: Rules, token: Option<Token>, hosts: Vec<String>) -> Self {
+        let mode = if token.is_some() { policy::TokenMode::Required } else { policy::TokenMode::Ignored };
+        let policy = AccessPolicy { rules, token, hosts, mode, ..AccessPolicy::default() };
+        Self { policy: ArcSwap::from_pointee(policy), ..Self::default() }
     }
 
-    /// Creates access control with these terms.
-    pub fn by(terms: Terms) -> Self {
-        let access = Self::default();
-        access.set(terms);
-        access
-    }
-
-    /// Replaces the terms. Callers over TCP need no token if the new terms have none. Waiting reads and streams end if the
-    /// new terms deny them; changes that were already admitted continue.
-    pub fn set(&self, terms: Terms) {
-        let policy = AccessPolicy::clone(&self.policy.load());
-        let mode = match terms.token.is_some() || !policy.named.0.is_empty() {
-            true => TokenMode::Required,
-            false => TokenMode::Ignored,
-        };
-        self.set_policy(AccessPolicy { terms, mode, ..policy });
-    }
-
-    /// Sets the user id of the agent's process. Like root, this user may change keys.
-    #[must_use]
-    pub fn owned_by(self, uid: u32) -> Self {
-        self.set_policy(AccessPolicy { owner: Some(uid), ..AccessPolicy::clone(&self.policy.load()) });
-        self
-    }
-
+    /// Waiting reads and streams end if the new policy denies them; changes that were already admitted continue.
     pub(crate) fn set_policy(&self, policy: AccessPolicy) {
         self.policy.store(Arc::new(policy));
         self.changed.notify_waiters();
@@ -288,7 +257,7 @@ impl Access {
             caller.credential = Credential::ForConsul;
         }
         let mut verdict =
-            browsers::check(&policy.terms, peer, parts).and_then(|()| policy.check(caller, permission));
+            browsers::check(&policy, peer, parts).and_then(|()| policy.check(caller, permission));
         if let Err(denial) = &mut verdict
             && denial.cause == DenialCause::Token
             && in_query.is_some()
@@ -338,7 +307,7 @@ impl Access {
 
     /// Whether there are rules for the names of services.
     pub(crate) fn has_name_rules(&self) -> bool {
-        self.policy.load().terms.rules.register.is_some()
+        self.policy.load().rules.register.is_some()
     }
 
     fn count(&self, caller: Requester, denial: AccessDenial) -> AccessDenial {

@@ -1,7 +1,7 @@
 //! Who a caller is, and what it may do. These decisions depend only on the configuration and the request.
 
 use super::tokens::{Credential, NamedTokens, Requester, TokenName};
-use super::{AccessDenial, Allowed, Caller, DenialCause, Terms};
+use super::{AccessDenial, Allowed, Caller, DenialCause, Rules, Token};
 use crate::model::phrases::TOKEN_EXPECTED;
 use crate::subnet::Subnet;
 
@@ -56,10 +56,15 @@ pub(crate) enum TokenMode {
     Required,
 }
 
-/// The [`Terms`], and what that released type has no fields for. A reload replaces all of it at once.
+/// Everything that determines access. A reload replaces all of it at once.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct AccessPolicy {
-    pub(crate) terms: Terms,
+    pub(crate) rules: Rules,
+    /// The token of `http_token_file`.
+    pub(crate) token: Option<Token>,
+    /// Host names that callers over TCP may use besides IP addresses and localhost, in lower case.
+    /// `.example.com` stands for all names below that domain.
+    pub(crate) hosts: Vec<String>,
     pub(crate) mode: TokenMode,
     /// Whether `http_token_file` is set, or was since the start. Its token may have been revoked.
     pub(crate) has_token_file: bool,
@@ -91,7 +96,7 @@ impl AccessPolicy {
                 return Requester { peer, credential: Credential::Named(name) };
             }
             has_token = true;
-            is_shared |= self.terms.token.as_ref().is_some_and(|shared| shared.is(token));
+            is_shared |= self.token.as_ref().is_some_and(|shared| shared.is(token));
         }
         let is_trusted = || self.trusted.iter().any(|network| network.contains(addr.ip().to_canonical()));
         let credential = if is_shared {
@@ -105,7 +110,7 @@ impl AccessPolicy {
     }
 
     pub(super) fn check(&self, caller: Requester, permission: Permission<'_>) -> Result<(), AccessDenial> {
-        let rules = &self.terms.rules;
+        let rules = &self.rules;
         let is_trusted = caller.credential == Credential::TrustedNetwork;
         let needs_token = |wanted: &str| {
             let why = "http_trusted_networks lets callers without a token only read and register";
@@ -173,7 +178,7 @@ impl AccessPolicy {
 
     fn check_service(&self, caller: Requester, name: &str) -> Result<(), AccessDenial> {
         let wanted = format_args!("to change service {name:?}");
-        let Some(patterns) = &self.terms.rules.register else {
+        let Some(patterns) = &self.rules.register else {
             return require("access.register", None, caller, wanted);
         };
         match rule_for(patterns, name) {
@@ -198,7 +203,7 @@ impl AccessPolicy {
 
     /// `or_else` continues the sentence.
     pub(super) fn token_denial(&self, or_else: &str) -> AccessDenial {
-        let source = match (self.has_token_file || self.terms.token.is_some(), self.named.0.is_empty()) {
+        let source = match (self.has_token_file || self.token.is_some(), self.named.0.is_empty()) {
             (true, true) => "http_token_file",
             (true, false) => "http_token_file or one from [tokens]",
             (false, false) => "an entry in [tokens]",

@@ -3,7 +3,7 @@
 //! A rule refers to a named token as `token:NAME`. Unlike every other caller, a named token gets nothing from an omitted
 //! rule or from `*`, so handing one out never grants more than the configuration says.
 
-use super::{Allowed, Caller, Token};
+use super::{Allowed, Caller, Principal, Token};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
@@ -36,7 +36,7 @@ impl TokenName {
     }
 
     pub(crate) fn is_in(&self, rule: &Allowed) -> bool {
-        rule.words.iter().any(|word| word.strip_prefix(Self::PREFIX) == Some(self.as_str()))
+        rule.principals.contains(&Principal::Token(*self))
     }
 }
 

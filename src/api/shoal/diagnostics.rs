@@ -84,7 +84,7 @@ pub(crate) async fn collect(call: Call) -> HandlerResult {
             refusals,
             warnings,
             // An unknown caller stands for any user.
-            restricts_changes: !call.app.access.policy().terms.rules.let_register_checks(Caller::Unknown),
+            restricts_changes: !call.app.access.policy().rules.let_register_checks(Caller::Unknown),
         },
         call.pretty(),
     )

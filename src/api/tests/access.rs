@@ -1,6 +1,7 @@
 //! Access control: rules for callers on the Unix socket, token and host name for callers over TCP.
 
 use crate::api::Limits;
+use crate::api::access::policy::AccessPolicy;
 use crate::api::access::{Access, Allowed, Caller, Principal, Rules, Token};
 use crate::api::pipeline::routes::routes;
 use crate::api::testing::World;
@@ -333,7 +334,8 @@ async fn only_root_and_the_agents_user_change_the_keyring() {
         403,
         "no administrator"
     );
-    let access = Access::default().owned_by(DEPLOY);
+    let access = Access::default();
+    access.set_policy(AccessPolicy { owner: Some(DEPLOY), ..AccessPolicy::default() });
     let world = World::with(Limits::default(), Arc::new(access));
     for (uid, want) in [(ROOT, 409), (DEPLOY, 409), (STRANGER, 403)] {
         assert_eq!(status(&world, uid, "PUT", "/v1/shoal/keyring/use/00000001", "").await, want, "{uid}");

@@ -3,7 +3,7 @@
 
 use crate::api::access::policy::{AccessPolicy, TokenMode};
 use crate::api::access::tokens::{NamedTokens, TokenName};
-use crate::api::access::{Access, Allowed, Caller, Principal, Rules, Terms, Token};
+use crate::api::access::{Access, Allowed, Caller, Principal, Rules, Token};
 use crate::api::pipeline::routes::routes;
 use crate::api::testing::World;
 use crate::api::{Api, ConsulServers, Limits};
@@ -103,22 +103,22 @@ struct Case {
 impl Case {
     fn policy(&self) -> AccessPolicy {
         let rule = |token| {
-            Some(Allowed { words: vec![format!("token:{token}")], principals: vec![self.others.clone()?] })
+            let named = Principal::Token(TokenName::new(token).expect("is valid"));
+            Some(Allowed {
+                words: vec![format!("token:{token}")],
+                principals: vec![named, self.others.clone()?],
+            })
         };
         let register = ["web", "db"].into_iter().map(|name| Some((name.to_owned(), rule(name)?))).collect();
         let token = |name| Token::new(&secret(name)).expect("is valid");
         let rules = Rules { read: rule("read"), register, administer: rule("administer") };
-        let mut policy = AccessPolicy {
-            terms: Terms { rules, ..Terms::default() },
-            callers: rule("callers"),
-            ..AccessPolicy::default()
-        };
+        let mut policy = AccessPolicy { rules, callers: rule("callers"), ..AccessPolicy::default() };
         if self.tokens != Tokens::NotRequired {
             policy.mode = TokenMode::Required;
             policy.trusted = vec![Subnet::parse("172.16.0.0/12").expect("is valid")];
         }
         if self.tokens == Tokens::Valid {
-            policy.terms.token = Some(token("single"));
+            policy.token = Some(token("single"));
             policy.named =
                 NamedTokens(TOKENS.map(|name| (TokenName::new(name).expect("is valid"), token(name))).into());
         }

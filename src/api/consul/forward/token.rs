@@ -19,7 +19,7 @@ const ABOUT_OWN_TOKEN: [&[u8]; 2] = [b"/v1/acl/token/self", b"/v1/acl/logout"];
 /// caller has identified itself with one of those, or needs none.
 pub(super) fn choose(call: &Call, default: Option<&Token>) -> Option<HeaderValue> {
     let (Call { query, headers, caller, .. }, policy) = (call, call.app.access.policy());
-    let own = policy.terms.token.as_ref();
+    let own = policy.token.as_ref();
     // In Consul's order of precedence. Only the first value of each counts, even if it is empty.
     let sources: [Vec<&[u8]>; 3] = [
         query.all("token").map(str::as_bytes).collect(),
