@@ -110,12 +110,9 @@ fn filter(level: &str) -> EnvFilter {
 }
 
 /// Repeats levels of `shoal::agent` for `shoal::node`, so that one word selects all lines of an agent.
-/// Earlier versions logged all of them as `shoal::agent`.
 fn with_node(level: &str) -> String {
     let of_node = level.split(',').map(str::trim).filter(|part| part.starts_with("shoal::agent"));
-    let renamed =
-        |part: &str| part.replacen("shoal::agent", "shoal::node", 1).replace("::journal", "::member_log");
-    let of_node = of_node.map(renamed);
+    let of_node = of_node.map(|part| part.replacen("shoal::agent", "shoal::node", 1));
     // A later directive for the same target wins, so those that the user has written come last.
     of_node.chain([level.to_owned()]).collect::<Vec<_>>().join(",")
 }
@@ -212,9 +209,5 @@ mod tests {
     fn level_of_the_agent_includes_its_node() {
         assert_eq!(with_node("info"), "info");
         assert_eq!(with_node("info, shoal::agent=debug"), "shoal::node=debug,info, shoal::agent=debug");
-        assert_eq!(
-            with_node("shoal::agent::journal=off"),
-            "shoal::node::member_log=off,shoal::agent::journal=off"
-        );
     }
 }

@@ -45,7 +45,7 @@ impl App {
         warnings.extend(view.protection().missing_key(service.name.as_str()));
         if view.local().services.get(&service.id).is_none_or(|known| **known != *service) {
             for warning in &warnings {
-                tracing::warn!(target: "shoal::api::local_writes", id = %service.id, "{warning}");
+                tracing::warn!(id = %service.id, "{warning}");
             }
         }
         // The node and the parser log these, because embedded nodes have no API.

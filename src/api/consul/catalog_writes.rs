@@ -198,7 +198,7 @@ async fn execute(call: &Call, what: &str, commands: Vec<LocalCommand>) -> Handle
             // Removing something that does not exist succeeds.
             Ok(()) | Err(RequestError::Local(LocalError::UnknownCheck(_))) => {}
             Err(RequestError::Local(LocalError::UnknownService(id))) => {
-                tracing::debug!(target: "shoal::api::catalog_writes", id, "the instance to deregister does not exist");
+                tracing::debug!(id, "the instance to deregister does not exist");
             }
             Err(RequestError::NotKept(reason)) => warnings.push(super::local_writes::not_saved(&reason)),
             Err(error) => return Err(refused(error)),

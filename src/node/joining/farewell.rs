@@ -16,8 +16,6 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "shoal::node::farewell";
-
 /// How long the agent looks for signs that the former cluster is its present one.
 const AFTER: Duration = Duration::from_secs(2);
 /// It waits longer while it is still learning the present members: this long, up to so many times.
@@ -101,7 +99,7 @@ impl Farewell {
                 return self.waiting = Some(book);
             }
             let cluster = &self.agent.identity().cluster;
-            tracing::info!(target: LOG_TARGET, cluster, "this host belongs to another cluster now; leaving the former one");
+            tracing::info!(cluster, "this host belongs to another cluster now; leaving the former one");
             self.agent.join(&book, now);
         }
         self.agent.handle_timeout(now);
@@ -136,7 +134,6 @@ impl Farewell {
         while let Some(event) = self.agent.poll_event() {
             if let Event::Left { acknowledged_by } = event {
                 tracing::info!(
-                    target: LOG_TARGET,
                     cluster = self.agent.identity().cluster,
                     acknowledged_by,
                     "left the former cluster"

@@ -16,8 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "shoal::node::join";
-
 /// The first pause between two resolutions. It is doubled after each one, up to the maximum below.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_LAST: Duration = Duration::from_secs(30);
@@ -225,7 +223,7 @@ impl Joiner {
             let was_told = std::mem::replace(&mut self.is_told, !errors.is_empty());
             if !errors.is_empty() && !was_told {
                 let errors = errors.join("; ");
-                tracing::warn!(target: LOG_TARGET, %errors, "cannot use some join addresses; the agent keeps trying");
+                tracing::warn!(%errors, "cannot use some join addresses; the agent keeps trying");
             }
             self.found = names;
             addrs.truncate(HANDED_MAX);
@@ -270,7 +268,7 @@ impl Joiner {
             None => Ok(usable),
             Some(other) => {
                 let version = |addr: &SocketAddr| if addr.is_ipv4() { "IPv4" } else { "IPv6" };
-                tracing::debug!(target: LOG_TARGET, %name, %other, "a join address has the other IP version");
+                tracing::debug!(%name, %other, "a join address has the other IP version");
                 Err(format!(
                     "{} is an {} address, but this agent advertises an {} one ({}): expected members of one IP version",
                     other.ip(),

@@ -11,8 +11,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "shoal::node::send_refusals";
-
 /// Addresses that are remembered. One diagnostic sends to 16.
 const ADDRESSES_MAX: usize = 64;
 /// How long a refusal counts without another send. Join addresses are asked more often.
@@ -50,7 +48,7 @@ impl SendRefusals {
         // Addresses without a route are normal in the address book of a host that has moved.
         if errno == Errno::EPERM && self.warned_at.is_none_or(|at| now.since(at) >= WARN_EVERY) {
             self.warned_at = Some(now);
-            tracing::warn!(target: LOG_TARGET, %to, %error, "cannot send gossip: this host's own firewall refuses outgoing UDP");
+            tracing::warn!(%to, %error, "cannot send gossip: this host's own firewall refuses outgoing UDP");
         }
     }
 

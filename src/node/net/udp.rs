@@ -17,8 +17,6 @@ use std::os::fd::AsFd;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-const LOG_TARGET: &str = "shoal::node::udp";
-
 #[cfg(test)]
 mod testing;
 
@@ -62,7 +60,7 @@ fn open(addr: SocketAddr, dual: bool) -> io::Result<std::net::UdpSocket> {
     // Smaller buffers only cause more loss during bursts.
     for granted in [socket.set_recv_buffer_size(BUFFER_BYTES), socket.set_send_buffer_size(BUFFER_BYTES)] {
         if let Err(error) = granted {
-            tracing::debug!(target: LOG_TARGET, %error, "cannot set the size of the socket buffers");
+            tracing::debug!(%error, "cannot set the size of the socket buffers");
         }
     }
     socket.bind(&addr.into())?;
@@ -194,7 +192,7 @@ impl GossipSocket {
     pub(in crate::node) async fn ready(&self) {
         if let Err(error) = self.socket.ready(Interest::READABLE | Interest::ERROR).await {
             // This only happens when the runtime is shutting down. The loop learns that in another way.
-            tracing::debug!(target: LOG_TARGET, %error, "the runtime of the gossip socket is shutting down");
+            tracing::debug!(%error, "the runtime of the gossip socket is shutting down");
             std::future::pending::<()>().await;
         }
     }
@@ -217,7 +215,7 @@ impl GossipSocket {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return None,
                 Err(error) => {
                     self.stats.receives_failed += 1;
-                    tracing::trace!(target: LOG_TARGET, %error, "receiving failed");
+                    tracing::trace!(%error, "receiving failed");
                 }
             }
         }
@@ -227,7 +225,6 @@ impl GossipSocket {
     fn refuse(&mut self, from: SocketAddr) {
         if !std::mem::replace(&mut self.is_refusal_told, true) {
             tracing::warn!(
-                target: LOG_TARGET,
                 %from,
                 "datagrams from IPv6 addresses are dropped, because this agent advertises an IPv4 address: expected \
                  members of one IP version"
@@ -251,7 +248,7 @@ impl GossipSocket {
         self.take_reports();
         let error = self.try_send(there, bytes).err()?;
         self.stats.sends_failed += 1;
-        tracing::debug!(target: LOG_TARGET, %to, bytes = bytes.len(), %error, "cannot send a datagram");
+        tracing::debug!(%to, bytes = bytes.len(), %error, "cannot send a datagram");
         Some(error)
     }
 
@@ -281,7 +278,7 @@ impl GossipSocket {
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(target: LOG_TARGET, %error, "cannot read the error queue");
+                    tracing::debug!(%error, "cannot read the error queue");
                     break;
                 }
             }

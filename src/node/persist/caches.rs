@@ -20,8 +20,6 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-/// Keeps the name under which operators filter these messages.
-const LOG_TARGET: &str = "shoal::node::persist::vanished";
 /// The pause after a write, so that changes to thousands of services do not keep the disk busy.
 const PAUSE_PER_ROW: Duration = Duration::from_micros(100);
 
@@ -201,7 +199,7 @@ async fn save_changes<T: CachedRows>(dir: PathBuf, cluster: String, mut latest: 
         let pause = PAUSE_PER_ROW * rows.len() as u32;
         let (dir, cluster) = (dir.clone(), cluster.clone());
         if let Ok(Err(error)) = task::spawn_blocking(move || write(&dir, T::FILE, &cluster, rows)).await {
-            tracing::debug!(target: LOG_TARGET, %error, file = T::FILE, "cannot save a cache");
+            tracing::debug!(%error, file = T::FILE, "cannot save a cache");
         }
         tokio::time::sleep(pause).await;
     }

@@ -20,8 +20,6 @@ use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "shoal::node::commit_queue";
-
 /// Maximum number of changes in one write.
 const BATCH_MAX: usize = 512;
 /// Maximum number of changes that wait for the disk. At this limit the loop accepts no more requests, and
@@ -240,7 +238,7 @@ impl CommitQueue {
         let time = self.hangs_for(now)?;
         let path = self.writer.as_ref()?.path.display();
         if !std::mem::replace(&mut self.is_hanging, true) {
-            tracing::warn!(target: LOG_TARGET, data_dir = %path, "the disk hangs: a write has not returned");
+            tracing::warn!(data_dir = %path, "the disk hangs: a write has not returned");
         }
         let is_urgent =
             || self.in_flight.iter().chain(&self.waiting).any(|it| it.disk_need() == DiskNeed::IfPossible);
@@ -327,19 +325,19 @@ impl CommitQueue {
     pub(in crate::node) fn settle(&mut self, result: Result<(), String>, now: Instant) -> CommitResult {
         let (changes, tried) = (std::mem::take(&mut self.in_flight), self.tried.take());
         if std::mem::take(&mut self.is_hanging) {
-            tracing::info!(target: LOG_TARGET, "the disk answers again");
+            tracing::info!("the disk answers again");
         }
         match result {
             Ok(()) => {
                 self.book = std::mem::take(&mut self.book_in_flight);
                 if std::mem::take(&mut self.failing) {
-                    tracing::info!(target: LOG_TARGET, "the state file is written again");
+                    tracing::info!("the state file is written again");
                 }
                 CommitResult::Durable(changes, tried)
             }
             Err(error) => {
                 if !std::mem::replace(&mut self.failing, true) {
-                    tracing::error!(target: LOG_TARGET, error, "the state file cannot be written; registrations are refused");
+                    tracing::error!(error, "the state file cannot be written; registrations are refused");
                 }
                 // The new file may be in place anyway, if only the sync of its directory failed. It must be
                 // replaced, because it contains changes that are now rejected.
@@ -394,7 +392,7 @@ async fn finish_at_shutdown(writer: &mut StateWriter, within: Duration) {
         Err("the disk hangs".to_owned())
     });
     if let Err(error) = result {
-        tracing::warn!(target: LOG_TARGET, error, "cannot write the state file while shutting down");
+        tracing::warn!(error, "cannot write the state file while shutting down");
     }
 }
 
@@ -402,7 +400,6 @@ async fn finish_at_shutdown(writer: &mut StateWriter, within: Duration) {
 pub(crate) fn warn_of_loopback(agent: &Agent, service: &ServiceRecord) {
     if is_loopback(&service.address) && !agent.identity().addr.ip().is_loopback() {
         tracing::warn!(
-            target: LOG_TARGET,
             id = %service.id,
             address = service.address,
             "other hosts get a loopback address for this service and would look for it on themselves: omit the \

@@ -10,8 +10,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "shoal::node::check_log";
-
 /// The lines that may follow each other at once, and the time that earns another one.
 const PER_CHECK: (u32, Duration) = (6, Duration::from_secs(30));
 const IN_ALL: (u32, Duration) = (200, Duration::from_millis(100));
@@ -112,13 +110,13 @@ fn write_line((change, skipped): &CheckLine) {
     let skipped = (*skipped > 0).then_some(*skipped);
     match record.status {
         CheckStatus::Passing => {
-            tracing::info!(target: LOG_TARGET, check, service, was, skipped, output, "a check is passing")
+            tracing::info!(check, service, was, skipped, output, "a check is passing")
         }
         CheckStatus::Warning => {
-            tracing::warn!(target: LOG_TARGET, check, service, was, skipped, output, "a check has a warning")
+            tracing::warn!(check, service, was, skipped, output, "a check has a warning")
         }
         CheckStatus::Critical => {
-            tracing::warn!(target: LOG_TARGET, check, service, was, skipped, output, "a check is critical")
+            tracing::warn!(check, service, was, skipped, output, "a check is critical")
         }
     }
 }

@@ -11,8 +11,6 @@ use rustix::fs::statvfs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "shoal::node::host_diagnostics";
-
 /// The wall clock and the monotonic clock drift apart slowly. A larger change at once means that the wall
 /// clock was set.
 const JUMP: Duration = Duration::from_millis(500);
@@ -37,7 +35,7 @@ impl ClockWatch {
         if let Some(before) = self.offset_ms.replace(offset) {
             let jump = offset.saturating_sub(before);
             if u128::from(jump.unsigned_abs()) >= JUMP.as_millis() {
-                tracing::warn!(target: LOG_TARGET, jump_ms = jump, "the wall clock was set");
+                tracing::warn!(jump_ms = jump, "the wall clock was set");
                 self.jumps += 1;
                 self.last = Some((moment.now, jump));
             }

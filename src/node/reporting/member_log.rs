@@ -7,8 +7,6 @@ use crate::core::Agent;
 use crate::model::{Entry, EntryKey, Member, MemberStatus, NodeKey};
 use std::collections::{BTreeMap, BTreeSet};
 
-const LOG_TARGET: &str = "shoal::node::member_log";
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MemberTransition {
     Joined,
@@ -49,26 +47,26 @@ impl MemberLog {
         let (name, addr) = (name_of(agent, member.key), member.addr);
         match change {
             MemberTransition::Joined => {
-                tracing::info!(target: LOG_TARGET, node = name, %addr, "a member joined")
+                tracing::info!(node = name, %addr, "a member joined")
             }
             MemberTransition::Suspected => {
-                tracing::debug!(target: LOG_TARGET, node = name, %addr, "a member is suspected")
+                tracing::debug!(node = name, %addr, "a member is suspected")
             }
             MemberTransition::Refuted => {
-                tracing::debug!(target: LOG_TARGET, node = name, %addr, "a suspicion was refuted")
+                tracing::debug!(node = name, %addr, "a suspicion was refuted")
             }
             MemberTransition::Failed => {
-                tracing::warn!(target: LOG_TARGET, node = name, %addr, "a member failed")
+                tracing::warn!(node = name, %addr, "a member failed")
             }
             MemberTransition::Recovered => {
-                tracing::info!(target: LOG_TARGET, node = name, %addr, "a member is back")
+                tracing::info!(node = name, %addr, "a member is back")
             }
-            MemberTransition::Left => tracing::info!(target: LOG_TARGET, node = name, %addr, "a member left"),
+            MemberTransition::Left => tracing::info!(node = name, %addr, "a member left"),
             MemberTransition::Moved => {
-                tracing::info!(target: LOG_TARGET, node = name, %addr, "a member has another address")
+                tracing::info!(node = name, %addr, "a member has another address")
             }
             MemberTransition::Restarted => {
-                tracing::info!(target: LOG_TARGET, node = name, %addr, "a member was restarted")
+                tracing::info!(node = name, %addr, "a member was restarted")
             }
         }
     }
@@ -81,7 +79,7 @@ impl MemberLog {
         {
             self.nameless.remove(&key);
             if let Some(member) = self.logged.get(&key) {
-                tracing::info!(target: LOG_TARGET, node = name, addr = %member.addr, "a member joined");
+                tracing::info!(node = name, addr = %member.addr, "a member joined");
             }
         }
     }
@@ -90,7 +88,7 @@ impl MemberLog {
     pub(in crate::node) fn removed(&mut self, agent: &Agent, key: NodeKey) {
         self.nameless.remove(&key);
         if self.logged.remove(&key).is_some() {
-            tracing::info!(target: LOG_TARGET, node = name_of(agent, key), "a member was removed");
+            tracing::info!(node = name_of(agent, key), "a member was removed");
         }
     }
 }

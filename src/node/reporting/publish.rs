@@ -14,8 +14,6 @@ use crate::view::{AgentStatus, Counted, Durations, ViewBuilder};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "shoal::node::publish";
-
 /// Time between two readings of this host's addresses. A host can have thousands.
 const ADDRESSES_EVERY: Duration = Duration::from_secs(10);
 
@@ -75,7 +73,7 @@ impl Publisher {
             return false;
         }
         self.progress(agent, now);
-        tracing::debug!(target: LOG_TARGET, state = state.as_str(), "the state of the catalog has changed");
+        tracing::debug!(state = state.as_str(), "the state of the catalog has changed");
         true
     }
 
