@@ -57,15 +57,7 @@ def names_token(rule: Any) -> bool:
     return str(rule).startswith("token:")
 
 
-def knows_require_token(module: Any, binary: Path, directory: Path) -> bool:
-    """Whether a binary accepts the setting. Version numbers cannot tell, because builds between releases share them."""
-    file = directory / "trial.toml"
-    file.write_text(f"{REQUIRE_TOKEN} = true\n")
-    error = module.run_command([str(binary), "config", "check", "--config", str(file)], cwd="/")[2]
-    return f"unknown key {REQUIRE_TOKEN}" not in error
-
-
-def token_requirement(module: Any, is_supported: bool) -> bool | None:
+def token_requirement(module: Any) -> bool | None:
     """The value of `http_require_token`, or None to omit it. Only an explicit false reopens a closed API."""
     settings = module.params["settings"]
     explicit = settings.get(REQUIRE_TOKEN)
@@ -75,13 +67,6 @@ def token_requirement(module: Any, is_supported: bool) -> bool | None:
     was_closed = shoal.SETTINGS_FILE.exists() and bool(
         CLOSED_API.search(shoal.SETTINGS_FILE.read_text(errors="replace"))
     )
-    if not is_supported:
-        if not has_token and (was_closed if explicit is None else explicit):
-            module.fail_json(
-                msg=f"this package does not support {REQUIRE_TOKEN}, so without a token its API would be open: keep a "
-                f"token, or set {REQUIRE_TOKEN} to false in shoal_settings"
-            )
-        return None
     if explicit is not None:
         return bool(explicit)
     if has_token or names_token(settings.get("access")):
@@ -183,7 +168,7 @@ def validated_files(module: Any, package: Any) -> dict[Path, bytes]:
     with tempfile.TemporaryDirectory(dir=shoal.CACHE) as name:
         directory = Path(name)
         binary = shoal.BINARY if package.is_installed else package.unpack_binary(directory)
-        wanted = wanted_files(module, token_requirement(module, knows_require_token(module, binary, directory)))
+        wanted = wanted_files(module, token_requirement(module))
         stage(directory / "config", wanted)
         validate(module, package, binary, directory / "config", wanted)
     return wanted
@@ -267,7 +252,7 @@ def main() -> None:
     if module.params["package"] is None:
         module.warn("the configuration was not validated, because check mode does not transfer the package")
         package = None
-        wanted = wanted_files(module, token_requirement(module, is_supported=True))
+        wanted = wanted_files(module, token_requirement(module))
     else:
         package = shoal.PackageFile(module, module.params["package"])
         wanted = validated_files(module, package)

@@ -29,7 +29,7 @@ class Rotation:
         keys = {entry["id"]: entry for entry in self.agent.query("keyring", "list")}
         lacking = keys.get(self.id, {}).get("missing_failed")
         if lacking is None:
-            # The key is new, or the agent is too old to know the keys of failed members.
+            # The key is new.
             lacking = self.agent.query("status")["failed"]
         if lacking:
             self.module.fail_json(

@@ -72,7 +72,7 @@ def load(module: Any, agent: Any, rules: list[Any]) -> bool:
 
 
 def load_transitional(module: Any, agent: Any) -> bool:
-    """Implements the state `transitional`. An agent without rules hides nothing, and may be too old for them."""
+    """Implements the state `transitional`. An agent without rules hides nothing."""
     old = shoal_rules.installed(module)
     return bool(old) and load(module, agent, shoal_rules.transitional(old, module.params["rules"]))
 

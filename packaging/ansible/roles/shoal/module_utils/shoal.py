@@ -201,7 +201,7 @@ class LocalAgent:
         return bool(self.query("status")["version"] != output(self.module, BINARY, "--version").split()[1])
 
     def forecast(self) -> dict[str, Any]:
-        """How the files differ from what the agent runs. Empty before version 0.3."""
+        """How the files differ from what the agent runs."""
         connection = http.client.HTTPConnection("localhost")
         with socket.socket(socket.AF_UNIX) as stream:
             stream.settimeout(30)
@@ -212,7 +212,7 @@ class LocalAgent:
             body = response.read().decode()
         if response.status != 200:
             self.module.fail_json(msg=f"GET /v1/shoal/doctor: status {response.status}: {body}")
-        return json.loads(body).get("restart") or {}
+        return dict(json.loads(body)["restart"])
 
 
 class PackageFile:
