@@ -1,6 +1,6 @@
 //! Shoal's own responses, as the API writes them and the commands read them. `docs/api.md` describes the fields.
 //!
-//! Every field has a default, because the agent may be older than the command.
+//! Every field has a default, because a package upgrade replaces the command before the agent restarts.
 
 use crate::history::{Routing, RoutingRow, when};
 use crate::model::{RestartForecast, is_loopback};
@@ -44,6 +44,7 @@ responses! {
         unconfirmed_writers: Vec<String>,
         presumed_writers: Vec<String>,
         missing_members: Vec<String>,
+        /// Always empty. The manual shows the field.
         gossip_only_members: Vec<String>,
         uptime_s: f64,
         encryption: EncryptionSummary,
@@ -143,6 +144,7 @@ responses! {
         /// The host's own maintenance, as instance IDs. `None` is the whole host.
         local_maintenance: Vec<Option<String>>,
         confirmed: bool,
+        /// Always empty. The manual shows the field.
         old_members: Vec<String>,
     }
 

@@ -150,7 +150,6 @@ impl AgentSignals {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
             hangup: signal(SignalKind::hangup())?,
-            // An agent of an earlier version ends at once by this signal.
             restart: signal(SignalKind::user_defined2())?,
         })
     }

@@ -301,14 +301,9 @@ impl Api {
         self.0.callers.recorder().cloned()
     }
 
-    /// Answers a request to the metrics listener at `port`.
-    pub(crate) async fn answer_metrics(
-        &self,
-        method: http::Method,
-        path: &str,
-        port: u16,
-    ) -> http::Response<Body> {
-        pipeline::answer_metrics(Arc::clone(&self.0), method, path, port).await
+    /// Answers a request to the metrics listener.
+    pub(crate) async fn answer_metrics(&self, method: http::Method, path: &str) -> http::Response<Body> {
+        pipeline::answer_metrics(Arc::clone(&self.0), method, path).await
     }
 
     /// Answers a request.

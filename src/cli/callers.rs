@@ -9,7 +9,7 @@ use crate::callers::report::{
     UnusedServices, listed,
 };
 use crate::callers::{REMEMBERED_FOR, query_row_name};
-use crate::client::{Client, Error};
+use crate::client::Client;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::spans::short_age;
@@ -85,13 +85,7 @@ pub(super) async fn callers(args: CallersFlags, output: &mut Output<'_>) -> Resu
 }
 
 async fn fetch<T: DeserializeOwned>(client: &Client, path: &str) -> Result<CallerReport<T>, CliFailure> {
-    match client.get_with_index(path).await {
-        Ok((report, _)) => Ok(report),
-        Err(Error::Api { status: 404, .. }) => {
-            Err(CliFailure::no("the running agent cannot ask for callers: expected version 0.2.1 or later"))
-        }
-        Err(error) => Err(error.into()),
-    }
+    Ok(client.get_with_index(path).await?.0)
 }
 
 async fn print_callers(

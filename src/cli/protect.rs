@@ -75,13 +75,8 @@ fn keygen(file: &Path, mut services: Vec<String>, output: &mut Output<'_>) -> Re
     Ok(Exit::Done)
 }
 
-/// An older agent protects nothing.
 async fn fetch(client: &Client, query: &str) -> Result<ProtectReport, Error> {
-    match client.get_with_index(&format!("/v1/shoal/protect{query}")).await {
-        Ok((report, _)) => Ok(report),
-        Err(error) if error.is_unknown() => Ok(ProtectReport::default()),
-        Err(error) => Err(error),
-    }
+    Ok(client.get_with_index(&format!("/v1/shoal/protect{query}")).await?.0)
 }
 
 /// What the rules hide, or would hide.
@@ -112,9 +107,7 @@ pub(super) async fn note_hidden(common: &Common, service: Option<&str>, output: 
 async fn status(client: &Client, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let ProtectReport { enforced, unenforced, complete, instances, defects } = fetch(client, "").await?;
     if enforced.is_empty() && unenforced.is_empty() {
-        return Err(CliFailure::no(
-            "this agent protects no service: expected version 0.5.0 and a [[protect]] rule",
-        ));
+        return Err(CliFailure::no("this agent protects no service: expected a [[protect]] rule"));
     }
     let cells = |row: &ProtectedRow| {
         vec![row.subject(), row.address.clone().unwrap_or_default(), row.state().to_owned(), row.why.clone()]

@@ -84,7 +84,7 @@ pub(super) async fn resolve(args: Resolve, output: &mut Output<'_>) -> Result<Ex
     let client = args.elsewhere.client_for(&args.common, Some(&args.name), wanted, output).await?;
     let (caller, port) = (client.with_purpose(LookupPurpose::Call), args.port.as_deref());
     if args.elsewhere.is_any() && !args.explain {
-        // For the record of callers: this one is not tied to the cluster that was chosen. Earlier agents refuse it.
+        // For the record of callers: this one is not tied to the cluster that was chosen.
         drop(caller.in_cluster(ANY_CLUSTER).ranked(&args.name, &query, port).await);
     }
     let asker = if args.explain || args.elsewhere.is_any() { &client } else { &caller };

@@ -105,7 +105,7 @@ struct ServiceRow<'a> {
     critical: usize,
     last_resort: usize,
     tags: BTreeSet<String>,
-    /// These three are `None` if the agent is too old to say.
+    /// These three are `None` if the service has appeared since its health was fetched.
     health: Option<ServiceHealth>,
     reason: Option<&'a str>,
     since_unix_ms: Option<u64>,
@@ -178,7 +178,7 @@ struct InstanceRow<'a> {
     reason: Option<String>,
     last_resort: bool,
     checks: Vec<CheckRow<'a>>,
-    /// `None` if the agent is too old to say.
+    /// `None` if the instance has appeared since the routing was fetched.
     #[serde(flatten)]
     routing: Option<&'a Routing>,
 }

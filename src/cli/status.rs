@@ -1,7 +1,6 @@
 //! `shoal status`: the agent, its cluster and its services in a few lines.
 
 use super::Exit;
-use super::doctor::ReceivedDiagnostic;
 use super::support::args::Common;
 use super::support::service_health::HealthTable;
 use super::support::status_age::unix_ms;
@@ -22,10 +21,10 @@ const NAMED_MAX: usize = 5;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "For more detail, use `shoal info`. To diagnose a problem, use `shoal doctor`.\n\
     JSON fields: node, cluster, address, version, started_unix_ms, catching_up, catalog_state, cut_off,\n\
-    name_held_by, key (null without encryption), members, suspect, failed, gossip_only (members whose\n\
-    version predates broadcast trees), services, instances, unavailable (services without a usable\n\
-    instance), unhealthy (each service that is not healthy, with service, health, reason and\n\
-    since_unix_ms), local_instances, local_unhealthy, maintenance (the reason, or null).\n\
+    name_held_by, key (null without encryption), members, suspect, failed, gossip_only (always\n\
+    empty), services, instances, unavailable (services without a usable instance), unhealthy (each\n\
+    service that is not healthy, with service, health, reason and since_unix_ms),\n\
+    local_instances, local_unhealthy, maintenance (the reason, or null).\n\
     Exit status 0 whenever the agent responds, unless you pass --ready.")]
 pub struct StatusFlags {
     /// Test readiness: print nothing, and exit with status 1 if the agent does not have its cluster's catalog yet
@@ -44,7 +43,6 @@ struct AgentSummary {
     version: String,
     started_unix_ms: u64,
     catching_up: bool,
-    /// `None` for an agent of an earlier release.
     catalog_state: Option<String>,
     cut_off: bool,
     #[serde(skip)]
@@ -55,6 +53,7 @@ struct AgentSummary {
     members: usize,
     suspect: Vec<String>,
     failed: Vec<String>,
+    /// Always empty. The manual shows the field.
     gossip_only: Vec<String>,
     services: usize,
     instances: usize,
@@ -86,7 +85,6 @@ impl AgentSummary {
             members: members.iter().filter(|it| it.status != MemberStatus::Left).count(),
             suspect: with(MemberStatus::Suspect),
             failed: with(MemberStatus::Failed),
-            gossip_only: status.gossip_only_members,
             maintenance: checks.find(|check| check.service_id.is_empty()).map(|check| check.notes),
             ..Self::default()
         };
@@ -105,10 +103,6 @@ impl AgentSummary {
             }
             summary.services += usize::from(!instances.is_empty());
             summary.instances += instances.len();
-            // An agent before 0.4.0 reports no health.
-            if report.is_none() && instances.iter().map(|it| it.health().is_usable()).max() == Some(false) {
-                summary.unavailable.push(name);
-            }
         }
         Ok(summary)
     }
@@ -137,9 +131,6 @@ impl AgentSummary {
             services +=
                 &named(&health.to_string(), &Vec::from_iter(found.map(|report| report.service.clone())));
         }
-        if self.unhealthy.is_empty() {
-            services += &named("unavailable", &self.unavailable);
-        }
         services += &named(
             "without a confirmed writer until the missing hosts respond or you run `shoal join --stop-waiting`",
             &self.unconfirmed_writers,
@@ -153,11 +144,7 @@ impl AgentSummary {
                 "gossip",
                 self.key.as_ref().map_or("not encrypted".to_owned(), |id| format!("encrypted with key {id}")),
             ),
-            (
-                "members",
-                members
-                    + &named("too old for broadcast trees, so all changes are gossiped", &self.gossip_only),
-            ),
+            ("members", members),
             ("services", services),
             ("this host", instances(self.local_instances) + &local),
         ]
@@ -222,13 +209,6 @@ async fn expect_ready(client: &Client) -> Result<Exit, CliFailure> {
         return no("the agent is leaving the cluster");
     }
     let state = status.catalog_state.as_deref();
-    // An agent of an earlier release stops catching up after a while, even if it has reached nobody.
-    if state.is_none() && client.members().await?.len() <= 1 {
-        let (found, _): (ReceivedDiagnostic, _) = client.get_with_index("/v1/shoal/doctor").await?;
-        if found.has_hosts_to_join() {
-            return no("the agent has not reached any member; `shoal doctor` says why");
-        }
-    }
     if status.catching_up || is_incomplete(state) {
         no(&format!("the agent {}", catching_up(state)))
     } else {

@@ -104,12 +104,8 @@ async fn examine_writers(
     instances: &[Instance],
 ) -> Result<Vec<DoctorFinding>, Error> {
     let query = url::form_urlencoded::Serializer::new(String::new()).append_pair("service", name).finish();
-    let reports: Vec<HealthWithWriter> =
-        match client.get_with_index(&format!("/v1/shoal/services?{query}")).await {
-            Ok((reports, _)) => reports,
-            Err(error) if error.is_unknown() => Vec::new(),
-            Err(error) => return Err(error),
-        };
+    let (reports, _): (Vec<HealthWithWriter>, _) =
+        client.get_with_index(&format!("/v1/shoal/services?{query}")).await?;
     let is_of_writer =
         |report: &HealthWithWriter| report.health.single_writer || report.last_writer.is_some();
     let Some(HealthWithWriter { health, last_writer }) = reports.into_iter().find(is_of_writer) else {

@@ -58,7 +58,6 @@ pub(crate) struct SocketPermissions {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Facts {
     pub(crate) examination: Examination,
-    /// Empty for an agent of an earlier version.
     pub(crate) network: NetworkFacts,
     /// Whether the user has asked about the path to one member.
     pub(crate) is_about_one_node: bool,
@@ -73,12 +72,10 @@ pub(crate) struct Facts {
     pub(crate) keys: Vec<Key>,
     /// The failed members that have none of them.
     pub(crate) locked_out: Vec<String>,
-    /// `None` for an agent of an earlier version.
     pub(crate) restart: Option<RestartForecast>,
     /// What the agent has warned of after a change, and what still holds.
     pub(crate) warnings: Vec<String>,
     pub(crate) templates_failing: usize,
-    /// Empty for an agent of an earlier version.
     pub(crate) services: Vec<HealthReport>,
     /// The migration, and the agent's own warnings about its keys.
     pub(crate) key_report: crate::doctor::key_report::KeyReport,

@@ -79,7 +79,6 @@ finding_names! {
     ServiceOnLastResort = "service_on_last_resort", Elsewhere;
     ServiceOnStandby = "service_on_standby", Elsewhere;
     ServiceDegraded = "service_degraded", Elsewhere;
-    SingleWriterIgnored = "single_writer_ignored", Elsewhere;
     InstanceRefuses = "instance_refuses", Elsewhere;
     InstanceUnreachable = "instance_unreachable", Elsewhere;
     InstanceMute = "instance_mute", Elsewhere;
@@ -140,6 +139,7 @@ finding_names! {
     TemplateFailing = "template_failing", ThisHost;
     CertificateUnusable = "certificate_unusable", ThisHost;
     RegistrarDown = "registrar_down", ThisHost;
+    UnsupportedVersion = "unsupported_version", Elsewhere;
     VersionsMixed = "versions_mixed", Elsewhere;
     PoolFull = "pool_full", ThisHost;
     RequestsUnsupported = "requests_unsupported", ThisHost;

@@ -29,14 +29,13 @@ pub(in crate::agent) fn serve_metrics(
     listener: std::net::TcpListener,
 ) -> std::io::Result<DropGuard> {
     let _inside = runtime.enter();
-    let port = listener.local_addr()?.port();
-    let accepting = accept(TcpListener::from_std(listener)?, api, port);
+    let accepting = accept(TcpListener::from_std(listener)?, api);
     let until = CancellationToken::new();
     tokio::spawn(task::inherit(until.clone().run_until_cancelled_owned(accepting)));
     Ok(until.drop_guard())
 }
 
-async fn accept(listener: TcpListener, api: Api, port: u16) {
+async fn accept(listener: TcpListener, api: Api) {
     let pool =
         FairPool::of_connections(api.pools().get(PoolName::MetricsConnections), allowed_for_metrics(), 0);
     // Ends the connections together with the listener.
@@ -48,17 +47,17 @@ async fn accept(listener: TcpListener, api: Api, port: u16) {
         let Some(lease) = pool.take(PoolClient::Address(from.ip())) else { continue };
         let api = api.clone();
         connections.spawn(task::inherit(async move {
-            lease.unless_evicted(pin!(respond(stream, api, port, lease.activity()))).await;
+            lease.unless_evicted(pin!(respond(stream, api, lease.activity()))).await;
         }));
         pool.let_evicted_close().await;
     }
 }
 
-async fn respond(stream: TcpStream, api: Api, port: u16, activity: &Arc<LeaseActivity>) {
+async fn respond(stream: TcpStream, api: Api, activity: &Arc<LeaseActivity>) {
     let api = &api;
     let service = service_fn(|request: http::Request<Incoming>| async move {
         let _open = activity.begin_read();
-        Ok::<_, Infallible>(api.answer_metrics(request.method().clone(), request.uri().path(), port).await)
+        Ok::<_, Infallible>(api.answer_metrics(request.method().clone(), request.uri().path()).await)
     });
     let connection = http1::Builder::new()
         .keep_alive(false)

@@ -44,7 +44,7 @@ const TEXT_CHARS_MAX: usize = 4_096;
 #[derive(Debug, Default)]
 struct RelayState {
     reported_at: Option<Instant>,
-    /// When `shoal consul` last asked for requests. Earlier releases never ask.
+    /// When `shoal consul` last asked for requests.
     taken_at: Option<Instant>,
     last_number: u64,
     queued: Vec<(Instant, RelayedRequest)>,

@@ -161,13 +161,11 @@ async fn answer_xds(app: Arc<App>, parts: Parts, body: Body) -> HttpReply {
 }
 
 /// Answers a request to the metrics listener. No route of the API is reachable there, so no access rule applies.
-pub(super) async fn answer_metrics(app: Arc<App>, method: Method, path: &str, port: u16) -> HttpReply {
+pub(super) async fn answer_metrics(app: Arc<App>, method: Method, path: &str) -> HttpReply {
     let outcome = match path {
         _ if ![Method::GET, Method::HEAD].contains(&method) => Ok(wrong_method(&method, &[Method::GET])),
         "/metrics" => app.read_instances(None, || metrics::prometheus(&app)).await,
-        "/targets" => {
-            app.lanes.run(app.view.load().member_count(), || targets::list(&app.view.load(), port)).await
-        }
+        "/targets" => app.lanes.run(app.view.load().member_count(), || targets::list(&app.view.load())).await,
         _ => Err(Failure::not_found("This address serves only /metrics and /targets\n")),
     };
     outcome.unwrap_or_else(Failure::into_reply)

@@ -4,10 +4,8 @@ use crate::api::access::Caller;
 use crate::api::call::Call;
 use crate::api::call::exchange::refused;
 use crate::api::call::reply::{Failure, HandlerResult, json, with_warning};
-use crate::model::remote_drains::{
-    DrainId, DrainState, ISSUED_MAX, OBEYED_SINCE, RemoteDrain, TEXT_BYTES_MAX, is_derived,
-};
-use crate::model::{Health, InstanceId, MemberStatus, NodeName, is_version_before, without_passwords};
+use crate::model::remote_drains::{DrainId, DrainState, ISSUED_MAX, RemoteDrain, TEXT_BYTES_MAX, is_derived};
+use crate::model::{Health, InstanceId, MemberStatus, NodeName, without_passwords};
 use crate::request::Request;
 use crate::responses::{DrainOutcome, DrainReport};
 use crate::view::{Instance, MemberView, Node, View, fold};
@@ -63,7 +61,6 @@ pub(crate) async fn change(call: &Call) -> HandlerResult {
     let confirmed = tokio::time::timeout(CONFIRM_MAX, confirmation(call, &ids)).await == Ok(Some(()));
 
     let after = call.app.view.load();
-    let old = peers(&after).filter(|peer| is_version_before(&peer.record.agent_version, OBEYED_SINCE));
     let outcome = DrainOutcome {
         changed: reports(changed.into_iter()),
         remaining: reports(after.drains().of_node(wanted.node.key()).filter(|(id, _)| !ids.contains(id))),
@@ -72,7 +69,7 @@ pub(crate) async fn change(call: &Call) -> HandlerResult {
             .map(|node| own_maintenance(node))
             .unwrap_or_default(),
         confirmed,
-        old_members: old.map(|peer| peer.record.name.to_string()).collect(),
+        old_members: Vec::new(),
     };
     let covered: Vec<&str> = covered_by(&wanted, &after).map(|instance| instance.record.id()).collect();
     if call.method == Method::PUT && covered.len() > 1 && covered.contains(&call.query.get("service")) {

@@ -24,7 +24,7 @@ fn values(app: &App, view: &View) -> Vec<(String, u64)> {
         ("shoal_members{state=\"suspect\"}", suspect),
         ("shoal_members{state=\"failed\"}", failed),
         ("shoal_members{state=\"left\"}", left),
-        ("shoal_members_gossip_only", view.gossip_only_members().count()),
+        ("shoal_members_gossip_only", 0),
         ("shoal_local_services", view.local().services.len()),
         ("shoal_local_checks{status=\"passing\"}", checks(CheckStatus::Passing)),
         ("shoal_local_checks{status=\"warning\"}", checks(CheckStatus::Warning)),

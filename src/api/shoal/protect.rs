@@ -3,7 +3,7 @@
 use crate::api::call::Call;
 use crate::api::call::exchange::refused;
 use crate::api::call::reply::{HandlerResult, json};
-use crate::model::{EntryKey, NodeKey, NodeRecord, is_version_before};
+use crate::model::{EntryKey, NodeKey, NodeRecord};
 use crate::request::Request;
 use crate::responses::{ProtectReport, ProtectedRow};
 use crate::view::{Exposition, ProtectedEntry, ProtectionFault, View};
@@ -125,9 +125,6 @@ fn rows(view: &View, is_wanted: &dyn Fn(&ProtectedEntry) -> bool) -> Vec<Protect
 fn explain(fault: Option<ProtectionFault>, key: &str, node: &NodeRecord) -> (Option<&'static str>, String) {
     let (problem, why) = match fault {
         None => return (None, format!("signed with {key}")),
-        Some(ProtectionFault::Unsigned) if is_version_before(&node.agent_version, (0, 5)) => {
-            ("unsigned", format!("it is unsigned, because its agent has version {}", node.agent_version))
-        }
         Some(ProtectionFault::Unsigned) => (
             "unsigned",
             "it is unsigned, so its host lacks the rule, or a key that the rule lists".to_owned(),

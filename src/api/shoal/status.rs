@@ -52,7 +52,7 @@ pub(crate) fn status(call: &Call) -> HandlerResult {
             .map(|(node, id)| format!("{node}/{id}"))
             .collect(),
         missing_members: view.missing_members().iter().map(ToString::to_string).collect(),
-        gossip_only_members: view.gossip_only_members().map(str::to_owned).collect(),
+        gossip_only_members: Vec::new(),
         uptime_s: call.app.started.elapsed().as_secs_f64(),
         encryption: super::keyring::summary(&view),
         started_unix_ms: info.started_unix_ms,

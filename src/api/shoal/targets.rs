@@ -1,7 +1,7 @@
 //! Lists all agents for the HTTP service discovery of Prometheus.
 
 use crate::api::call::reply::{Failure, HandlerResult, json};
-use crate::model::{MemberStatus, is_version_before};
+use crate::model::MemberStatus;
 use crate::view::{MemberView, View};
 use http::StatusCode;
 use serde::Serialize;
@@ -14,8 +14,8 @@ struct TargetGroup {
     labels: BTreeMap<String, String>,
 }
 
-/// `port` is that of the local listener. A failed member stays listed, so that `up == 0` can fire.
-pub(crate) fn list(view: &View, port: u16) -> HandlerResult {
+/// A failed member stays listed, so that `up == 0` can fire.
+pub(crate) fn list(view: &View) -> HandlerResult {
     // Prometheus keeps its targets after an error, but would drop them for a partial list.
     if !view.catalog_state().can_list() {
         return Err(Failure::new(
@@ -24,18 +24,13 @@ pub(crate) fn list(view: &View, port: u16) -> HandlerResult {
         ));
     }
     let members = view.members().filter(|member| member.member.status != MemberStatus::Left);
-    let groups =
-        members.filter_map(|member| Some(group(member, view.datacenter(), target(view, member, port)?)));
+    let groups = members.filter_map(|member| Some(group(member, view.datacenter(), target(view, member)?)));
     json(&groups.collect::<Vec<_>>(), false)
 }
 
 /// Where to scrape a member, or `None` if it has no metrics listener.
-fn target(view: &View, MemberView { member, record, .. }: &MemberView, port: u16) -> Option<SocketAddr> {
-    let Some(listener) = record.metrics_addr() else {
-        // Older agents advertise nothing, and their manual asked for the same port everywhere.
-        return is_version_before(&record.agent_version, (0, 4))
-            .then(|| SocketAddr::new(member.addr.ip(), port));
-    };
+fn target(view: &View, MemberView { member, record, .. }: &MemberView) -> Option<SocketAddr> {
+    let listener = record.metrics_addr()?;
     // At another host's loopback address, Prometheus would scrape the wrong agent and report no problem.
     let is_on_this_host =
         member.addr.ip().is_loopback() || view.own_member().is_some_and(|own| own.record.name == record.name);

@@ -5,17 +5,12 @@ use crate::client::{Client, Error};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::table::on_one_line;
-use crate::doctor::judge::listed;
 use crate::responses::{DrainOutcome, DrainReport};
 use nix::unistd::{User, getuid};
 
-/// The cluster's remote drains. An older agent knows none.
+/// The cluster's remote drains.
 pub(in crate::cli) async fn fetch(client: &Client) -> Result<Vec<DrainReport>, Error> {
-    match client.get_with_index("/v1/shoal/drains").await {
-        Ok((drains, _)) => Ok(drains),
-        Err(error) if error.is_unknown() => Ok(Vec::new()),
-        Err(error) => Err(error),
-    }
+    Ok(client.get_with_index("/v1/shoal/drains").await?.0)
 }
 
 pub(in crate::cli) async fn begin(
@@ -29,15 +24,6 @@ pub(in crate::cli) async fn begin(
     crate::cli::register::print_warning(client, output);
     for other in outcome.remaining.iter().filter(|other| other.service == drain.service) {
         output.note(on_one_line(&format!("that command also ends the {}", other.origin())));
-    }
-    if !outcome.old_members.is_empty() {
-        let members = listed(&outcome.old_members);
-        output.error(format_args!(
-            "these members are too old to obey a remote drain: {members}; they exclude {} only once an agent of \
-             version 0.5.0 or later on {} has heard of it",
-            drain.subject(),
-            drain.node
-        ));
     }
     require_confirmation(&outcome)
 }
@@ -101,14 +87,7 @@ async fn send(
         .append_pair("reason", &drain.reason)
         .append_pair("force", &force.to_string())
         .finish();
-    let outcome = match client.change_drain(&drain.node, enable, &query).await {
-        Err(error) if error.is_unknown() => {
-            return Err(CliFailure::no(
-                "this agent is too old for remote drains: expected version 0.5.0 or later",
-            ));
-        }
-        result => result?,
-    };
+    let outcome = client.change_drain(&drain.node, enable, &query).await?;
     if output.is_json() {
         output.json(&outcome)?;
     }
@@ -123,6 +102,6 @@ fn require_confirmation(outcome: &DrainOutcome) -> Result<Exit, CliFailure> {
         "this agent is not in contact with its cluster, so it may have missed a drain; repeat the command on another host"
     } else {
         "no other member has confirmed the change, so it may apply only on this host for now; it spreads once a \
-         member of version 0.5.0 or later is reachable"
+         member is reachable"
     }))
 }

@@ -42,7 +42,7 @@ pub(super) async fn export(
     ];
     let failed = others.iter().filter(|member| member.status == MemberStatus::Failed).count();
     gaps.extend((failed > 0).then(|| format!("failed members, which are omitted: {failed}")));
-    gaps.extend(unlike_the_simulator(client, &status.versions.shoal).await?);
+    gaps.extend(unlike_the_simulator(client).await?);
     let tag = grouping_tag(&members, by)?;
     gaps.extend(
         tag.is_none().then(|| "zones: no host has the tag zone or rack, and --by names no other".to_owned()),
@@ -78,14 +78,11 @@ fn grouping_tag<'a>(members: &[Member], by: Option<&'a str>) -> Result<Option<&'
 }
 
 /// What the agent does, or cannot tell, that a scenario has no words for.
-async fn unlike_the_simulator(client: &Client, version: &str) -> Result<Vec<String>, CliFailure> {
+async fn unlike_the_simulator(client: &Client) -> Result<Vec<String>, CliFailure> {
     let is_unranked = agent_self(client).await?.debug_config.prefer == Some(false);
-    let is_old = version.starts_with("0.1.") || version.starts_with("0.2.0");
-    // An agent of the first release has no links.
-    let has_links = client.links().await.is_ok_and(|links| !links.is_empty());
+    let has_links = !client.links().await?.is_empty();
     let gaps = [
         (is_unranked, "prefer = false: simulated callers prefer their zone and primaries"),
-        (is_old, "on_agent_failure of single instances, which an agent of this version does not show"),
         (has_links, "linked clusters, and failover to them"),
     ];
     Ok(gaps.into_iter().filter(|(applies, _)| *applies).map(|(_, gap)| gap.to_owned()).collect())

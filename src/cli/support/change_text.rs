@@ -38,7 +38,6 @@ pub(in crate::cli) fn describe(change: &ChangeEvent) -> (String, Option<CheckSta
     let mut line = match (&change.subject, &change.text, id) {
         (Some(_), Some(what), _) if change.service.is_none() => format!("{node} {what}"),
         (Some(subject), Some(what), _) => format!("{subject} on {node} {what}"),
-        // An agent before 0.2.1 does not name its changes.
         (.., Some(id)) => format!("{kind} {id} on {node} {status}"),
         (.., None) => format!("{kind} {node} {status}"),
     };
@@ -55,7 +54,7 @@ pub(in crate::cli) fn describe(change: &ChangeEvent) -> (String, Option<CheckSta
     (on_one_line(&line), status)
 }
 
-/// Describes an instance of a snapshot. `None` if the agent is too old to send its routing.
+/// Describes an instance of a snapshot. `None` if the event has no status or routing.
 pub(in crate::cli) fn describe_instance(instance: &InstanceReport) -> Option<String> {
     let name = instance_name(&instance.service.name, &instance.service.id);
     let (node, status, routing) = (&instance.node, instance.status.as_ref()?, instance.routing.as_ref()?);

@@ -22,7 +22,6 @@ pub(in crate::cli) struct RoutingTable(BTreeMap<(String, String), Routing>);
 
 impl RoutingTable {
     /// For the instances of a service or of all, as lookups with the tags and the health of `query` rank them.
-    /// Empty if the agent is too old to know.
     pub(in crate::cli) async fn fetch(
         client: &Client,
         service: Option<&str>,
@@ -32,11 +31,8 @@ impl RoutingTable {
         let tags = query.tags.iter().map(|tag| ("tag", tag.clone()));
         let passing = query.passing.then(|| ("passing", "true".to_owned()));
         let path = path_with("/v1/shoal/routing", of_service.into_iter().chain(tags).chain(passing));
-        match client.get_with_index::<Vec<RoutingRow>>(&path).await {
-            Ok((rows, _)) => Ok(rows.into_iter().collect()),
-            Err(Error::Api { status: 404, .. }) => Ok(Self::default()),
-            Err(error) => Err(error),
-        }
+        let (rows, _) = client.get_with_index::<Vec<RoutingRow>>(&path).await?;
+        Ok(rows.into_iter().collect())
     }
 
     pub(in crate::cli) fn get(&self, node: &str, id: &str) -> Option<&Routing> {

@@ -13,14 +13,11 @@ use std::time::Duration;
 pub(in crate::cli) struct HealthTable(BTreeMap<String, HealthReport>);
 
 impl HealthTable {
-    /// For one service or for all. Empty if the agent is too old to know.
+    /// For one service or for all.
     pub(in crate::cli) async fn fetch(client: &Client, service: Option<&str>) -> Result<Self, Error> {
         let path = path_with("/v1/shoal/services", service.map(|name| ("service", name.to_owned())));
-        match client.get_with_index::<Vec<HealthReport>>(&path).await {
-            Ok((reports, _)) => Ok(reports.into_iter().collect()),
-            Err(Error::Api { status: 404, .. }) => Ok(Self::default()),
-            Err(error) => Err(error),
-        }
+        let (reports, _) = client.get_with_index::<Vec<HealthReport>>(&path).await?;
+        Ok(reports.into_iter().collect())
     }
 
     pub(in crate::cli) fn get(&self, service: &str) -> Option<&HealthReport> {

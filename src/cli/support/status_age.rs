@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 pub(in crate::cli) struct Troubles(BTreeMap<(String, String), u64>);
 
 impl Troubles {
-    /// Asks the agent. The result is empty if the agent is too old to know.
+    /// Asks the agent. The ages only decorate a result, so an error yields none.
     pub(in crate::cli) async fn fetch(client: &Client) -> Self {
         let list = client.troubles().await.unwrap_or_default();
         Self(list.into_iter().map(|trouble| ((trouble.node, trouble.id), trouble.since_unix_ms)).collect())

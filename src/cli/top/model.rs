@@ -105,9 +105,9 @@ pub(super) struct ServiceSummary {
     pub(super) warning: usize,
     /// Includes instances in maintenance.
     pub(super) critical: usize,
-    /// The instances that callers on this host get. `None` if the agent is too old to say.
+    /// The instances that callers on this host get. `None` until the agent has said so.
     pub(super) returned: Option<usize>,
-    /// `None` until the next poll, or if the agent is too old to say.
+    /// `None` until the next poll.
     pub(super) health: Option<ServiceHealth>,
 }
 

@@ -85,8 +85,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         let what = if moved { "another port" } else { "another address" };
         let cause = if moved {
             ". If this agent is in a container that was replaced, the connection tracking of its host still leads the \
-             published port to the former one. Members from version 0.2.0 on use the other port; for older ones, run \
-             `conntrack -D -p udp` on the host"
+             published port to the former one. Members follow the agent to the other port"
         } else {
             ""
         };

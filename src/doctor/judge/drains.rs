@@ -2,32 +2,16 @@
 
 use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::Facts;
-use crate::model::is_version_before;
-use crate::model::remote_drains::OBEYED_SINCE;
 
 pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     for drain in &facts.drains {
-        let target = facts.members.iter().find(|member| member.name.eq_ignore_ascii_case(&drain.node));
-        let (severity, means) = match target {
-            // The member list has this agent's former version for a few seconds after an upgrade.
-            Some(member)
-                if member.status.is_live()
-                    && member.name != facts.examination.node
-                    && is_version_before(&member.version, OBEYED_SINCE) =>
-            {
-                (
-                    Severity::Warning,
-                    "its agent is older than 0.5.0, so that agent and all other old ones still return it",
-                )
-            }
-            Some(_) => (Severity::Note, "lookups exclude it, also after a reboot or a reinstallation"),
-            None => (
-                Severity::Note,
-                "no member has this name now, but the drain applies to any host that takes it",
-            ),
+        let means = if facts.members.iter().any(|member| member.name.eq_ignore_ascii_case(&drain.node)) {
+            "lookups exclude it, also after a reboot or a reinstallation"
+        } else {
+            "no member has this name now, but the drain applies to any host that takes it"
         };
         report.add(
-            DoctorFinding::new(FindingName::RemoteDrain, severity, drain.subject())
+            DoctorFinding::new(FindingName::RemoteDrain, Severity::Note, drain.subject())
                 .seen(drain.origin())
                 .means(means)
                 .remedy(format!("once the host is repaired or replaced, run `{}`", drain.off_command())),
@@ -41,12 +25,11 @@ mod tests {
     use crate::responses::DrainReport;
 
     #[test]
-    fn warns_if_the_drained_host_is_too_old_to_obey() {
+    fn drain_of_a_member_is_a_note() {
         let drain = DrainReport { node: "n2".to_owned(), ..DrainReport::default() };
-        assert_eq!(
-            found(super::judge, |facts| facts.drains.push(drain))[0].severity,
-            super::Severity::Warning
-        );
+        let findings = found(super::judge, |facts| facts.drains.push(drain));
+        assert_eq!(findings[0].severity, super::Severity::Note);
+        assert!(findings[0].means.starts_with("lookups exclude it"));
     }
 
     #[test]

@@ -101,13 +101,8 @@ fn judge_migration(facts: &Facts, report: &mut DoctorReport) -> bool {
     let unchanged = migration.map(|it| it.unchanged()).filter(|names| !names.is_empty());
     let unchanged =
         unchanged.map(|names| format!("not changed: {}", names[..names.len().min(NAMES_MAX)].join(", ")));
-    // An agent of version 0.2.0 reports on its keys alone.
-    let lacking =
-        facts.keys.iter().find(|key| key.primary && key.have < key.alive && e.accepts_former.is_some());
-    let lacking = lacking.map(|key| format!("the new key is missing on {}", key.missing.join(", ")));
     let summary = migration.map(|it| it.summary(facts.unix_ms));
-    let seen =
-        [accepted, summary, unchanged.or(lacking)].into_iter().flatten().collect::<Vec<_>>().join("; ");
+    let seen = [accepted, summary, unchanged].into_iter().flatten().collect::<Vec<_>>().join("; ");
     let is_open = migration.map_or(e.accepts_former.is_some(), |it| it.is_open);
     if is_open {
         let remedy = if migration.is_some_and(|it| it.unchanged().is_empty()) {

@@ -171,7 +171,7 @@ fn unanswered(facts: &Facts, link: &LinkFacts) -> DoctorFinding {
         (None, "failed") => failed(&link.node, silence),
         (None, status) => DoctorFinding::new(FindingName::MemberSilent, Severity::Warning, &link.node)
             .seen(format!("{silence}; its status is {status}, and other members do not know whether the datagrams arrived"))
-            .means("it may have just failed, or be suspended, or run a version that does not support this examination")
+            .means("it may have just failed, or be suspended")
             .remedy(format!("try again in ten seconds: `shoal doctor --node {}`", shell_word(&link.node))),
     }
 }

@@ -1,14 +1,12 @@
-//! The health of services, as the agent reports it, and agents that would ignore a single writer.
+//! The health of services, as the agent reports it.
 
 use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count, listed, show_span};
-use crate::model::{HealthReport, ServiceHealth, is_version_before};
+use crate::model::{HealthReport, ServiceHealth};
 use crate::os::shell_word;
 
 /// Up to this many services with the same health, each gets a finding of its own.
 const SINGLE_MAX: usize = 3;
-/// The first version that applies `single_writer`, as major and minor number.
-const SINGLE_WRITER_SINCE: (u32, u32) = (0, 4);
 
 /// The name of the finding, its severity, what it means and what to do.
 type HealthAdvice = (FindingName, Severity, &'static str, &'static str);
@@ -68,7 +66,6 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             found.chunks(size).for_each(|services| report.add(finding(facts, services, advice)));
         }
     }
-    older_agents(facts, report);
     let healthy = facts.services.iter().filter(|it| it.health == ServiceHealth::Healthy).count();
     report.pass_since(
         before,
@@ -99,23 +96,6 @@ fn finding(
             .remedy(remedy),
     };
     finding.means(means)
-}
-
-fn older_agents(facts: &Facts, report: &mut DoctorReport) {
-    // Others learn the version of a new agent some seconds after its start.
-    let others = facts.members.iter().filter(|it| it.status.is_live() && it.name != facts.examination.node);
-    let older: Vec<&String> =
-        others.filter(|it| is_version_before(&it.version, SINGLE_WRITER_SINCE)).map(|it| &it.name).collect();
-    let services: Vec<&String> =
-        facts.services.iter().filter(|it| it.single_writer).map(|it| &it.service).collect();
-    if !older.is_empty() && !services.is_empty() {
-        report.add(
-            DoctorFinding::new(FindingName::SingleWriterIgnored, Severity::Warning, listed(services))
-                .seen(format!("agents older than 0.4.0 run on {}", listed(older)))
-                .means("those agents ignore `single_writer`, so callers on their hosts can get two writers")
-                .remedy("upgrade those agents"),
-        );
-    }
 }
 
 #[cfg(test)]
@@ -166,18 +146,5 @@ mod tests {
             (findings[0].seen.as_str(), findings[0].severity),
             ("unavailable: a, b, c, d", Severity::Note)
         );
-    }
-
-    #[test]
-    fn older_agents_matter_only_with_a_single_writer() {
-        let findings = |single_writer| {
-            found(judge, |facts| {
-                facts.services =
-                    vec![HealthReport { single_writer, ..service("db", ServiceHealth::Healthy) }];
-                facts.members[1].version = "0.10.0-rc.1".to_owned();
-            })
-        };
-        assert_eq!(findings(false), []);
-        assert_eq!(findings(true)[0].seen, "agents older than 0.4.0 run on n3");
     }
 }

@@ -46,6 +46,6 @@ mod tests {
         assert_eq!(xds, XdsFacts { streams: 3, rejected: 2 });
         assert_eq!(names(judge, |facts| facts.xds = xds), ["xds_rejected"]);
         assert_eq!(names(judge, |facts| facts.xds = XdsFacts { rejected: 0, ..xds }), [""; 0]);
-        assert_eq!(XdsFacts::of("of an earlier release"), XdsFacts::default());
+        assert_eq!(XdsFacts::of("no metrics"), XdsFacts::default());
     }
 }

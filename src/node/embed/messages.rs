@@ -17,8 +17,8 @@ pub struct Message {
     pub name: String,
     /// Its content.
     pub payload: Vec<u8>,
-    /// Counts the messages of the sender since its start, whatever their names. `None` for senders before version 0.2.0,
-    /// and for events of agents that have filters.
+    /// Counts the messages of the sender since its start, whatever their names. `None` for events
+    /// of agents that have filters.
     pub number: Option<u32>,
     /// Messages before this one may be lost: on their way, or because this reader was too slow. It is also set if their
     /// sender began before this node knew of it, or has restarted.

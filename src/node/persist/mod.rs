@@ -55,22 +55,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 const STATE: &str = "state";
-/// Release 3611a43 ignores a file with this name.
 const JOURNAL: &str = "journal";
 const KEYRING: &str = "keyring";
-/// Earlier releases ignore a file with this name.
 const FORMER: &str = "former-names";
-/// Earlier releases ignore a file with this name.
 const CLUSTER: &str = "cluster";
-/// Earlier releases ignore a file with this name.
 const HOLDERS: &str = "holders";
-/// Earlier releases ignore a file with this name.
 const DEADLINE: &str = "passed-deadline";
-/// Earlier releases ignore a file with this name.
 const MEMBERS: &str = "members";
-/// Earlier releases ignore a file with this name.
 const RESERVE: &str = "reserve";
-/// Earlier releases ignore a file with this name.
 const DRAINS: &str = "remote-drains";
 const LOCK: &str = "lock";
 /// Free space that is left to registrations, in addition to what a new copy of them needs.

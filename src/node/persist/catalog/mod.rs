@@ -30,7 +30,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Earlier releases ignore a file with this name.
 const NAME: &str = "catalog";
 const MAGIC: &[u8] = b"SHOALCT1";
 const STAMP_END: usize = 160;
