@@ -18,7 +18,7 @@ use shoal::wire::frame::{
 };
 use shoal::wire::keyring::{SharedKey, SharedKeyring, SharedStamp};
 use shoal::wire::seal::{NONCE_BYTES, SealKey};
-use shoal::wire::tree::{Branch, BranchReceipt, TreeFrame, TreePosition, TreeRange};
+use shoal::wire::tree::{Branch, BranchReceipt, TreePosition, TreeRange};
 use shoal::wire::{ClusterHash, DatagramBuilder, Frame, record};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -117,7 +117,7 @@ impl Pair {
         self.send_with(from, frames, None);
     }
 
-    fn send_with(&mut self, from: SocketAddr, frames: &[Frame], of_tree: Option<TreeFrame>) {
+    fn send_with(&mut self, from: SocketAddr, frames: &[Frame], of_tree: Option<Frame>) {
         let mut datagram = DatagramBuilder::new(ClusterHash::of(CLUSTER), 1_380);
         for frame in frames {
             datagram.push(frame);
@@ -319,7 +319,7 @@ fn frame(random: &mut SmallRng) -> Frame {
     }
 }
 
-fn tree_frame(random: &mut SmallRng) -> TreeFrame {
+fn tree_frame(random: &mut SmallRng) -> Frame {
     let receipt = BranchReceipt { number: random.random(), sent_us: random.random() };
     let [first, last] = [(); 2].map(|()| match random.random_range(0..4) {
         0 => TreePosition { zone: 0, key: NodeKey(0) },
@@ -329,8 +329,8 @@ fn tree_frame(random: &mut SmallRng) -> TreeFrame {
     });
     let (broadcast, members) = (number(random), random.random_range(0..4));
     match random.random_range(0..4) {
-        0 => TreeFrame::BranchAck(receipt),
-        _ => TreeFrame::Branch(Branch { receipt, broadcast, range: TreeRange { first, last }, members }),
+        0 => Frame::BranchAck(receipt),
+        _ => Frame::Branch(Branch { receipt, broadcast, range: TreeRange { first, last }, members }),
     }
 }
 

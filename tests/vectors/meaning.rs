@@ -6,12 +6,14 @@
 use serde_json::{Value, json};
 use shoal::model::{CheckRecord, Entry, NodeKey, NodeRecord, ServiceRecord};
 use shoal::wire::Frame;
+use shoal::wire::callers::{CallerKey, CallerRequest, CallerResponse, CallerRow, CallerSelection};
 use shoal::wire::exam::Exam;
 use shoal::wire::frame::{
     Answer, Ask, Body, Charge, CoordinateMessage, Digest, Epoch, Head, Item, JoinReply, Liveness,
     MemberUpdate, Page, Record, Row, SwimMessage, Third, Want,
 };
 use shoal::wire::keyring::{SharedKeyring, SharedStamp};
+use shoal::wire::tree::{Branch, TreePosition};
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
@@ -208,6 +210,51 @@ fn exam(e: &Exam) -> Value {
     }
 }
 
+fn branch(b: &Branch) -> Value {
+    let position = |p: TreePosition| json!({"zone": p.zone, "key": key(p.key)});
+    json!({
+        "number": b.receipt.number, "sent_us": b.receipt.sent_us, "broadcast": number(b.broadcast),
+        "members": b.members, "first": position(b.range.first), "last": position(b.range.last),
+    })
+}
+
+fn caller_key(k: CallerKey) -> Value {
+    json!({"service": number(k.service.0), "caller": number(k.caller)})
+}
+
+fn callers_request(r: &CallerRequest) -> Value {
+    let selection = match r.query.selection {
+        CallerSelection::All => json!({"is": "all"}),
+        CallerSelection::Service(hash) => json!({"is": "service", "hash": number(hash.0)}),
+        CallerSelection::ServiceNames => json!({"is": "names"}),
+        CallerSelection::InVain => json!({"is": "in_vain"}),
+    };
+    json!({
+        "survey": number(r.survey), "asker": key(r.asker), "selection": selection, "within_ms": r.query.within_ms,
+        "after": r.after.map(caller_key), "wants_small": r.wants_small,
+    })
+}
+
+fn caller_row(r: &CallerRow) -> Value {
+    json!({
+        "service": r.service, "cluster": r.cluster, "interface": r.interface as u8, "address": r.caller.address,
+        "uid": r.caller.uid, "program": r.caller.program, "parent": r.caller.parent,
+        "caller_service": r.caller.service, "user": r.user, "count": r.count, "age_ms": r.age_ms,
+        "is_open": r.is_open, "has_returned": r.has_returned,
+    })
+}
+
+fn callers_response(r: &CallerResponse) -> Value {
+    json!({
+        "survey": number(r.survey), "responder": key(r.responder), "after": r.after.map(caller_key),
+        "coverage": r.page.coverage.map(|c| json!({
+            "began_ms": c.began_ms, "dropped_registered_ms": c.dropped_registered_ms,
+            "dropped_unknown_ms": c.dropped_unknown_ms,
+        })),
+        "rows": list(&r.page.rows, caller_row), "next": r.page.next.map(caller_key),
+    })
+}
+
 /// The content of `frame`.
 pub(crate) fn frame(frame: &Frame) -> Value {
     let says = match frame {
@@ -262,6 +309,11 @@ pub(crate) fn frame(frame: &Frame) -> Value {
         }
         Frame::Silent(s) => json!({"key": key(s.key), "epoch": epoch(s.epoch), "incarnation": s.incarnation}),
         Frame::Absent(members) => list(members, |prefix| json!(hex(prefix))),
+        Frame::Branch(b) => branch(b),
+        Frame::BranchAck(receipt) => json!({"number": receipt.number, "sent_us": receipt.sent_us}),
+        Frame::CallersRequest(request) => callers_request(request),
+        Frame::CallersResponse(response) => callers_response(response),
+        Frame::Readiness(readiness) => json!(*readiness as u8),
         Frame::Restarting(r) => {
             json!({"key": key(r.key), "epoch": epoch(r.epoch), "grace_ms": r.grace_ms})
         }

@@ -58,16 +58,15 @@ fn encoded(frame: &Frame) -> Vec<u8> {
     bytes
 }
 
-#[test]
-fn frames_encode_to_their_vectors_and_back() {
-    let samples = samples::frames();
-    let wanted: Vec<Value> = samples
+fn frame_vectors(samples: &[(&str, Frame)]) -> Value {
+    samples
         .iter()
-        .map(|(name, frame)| {
-            json!({"name": name, "hex": hex(&encoded(frame)), "frame": meaning::frame(frame)})
-        })
-        .collect();
-    let vectors = check_file("frames.json", &Value::Array(wanted));
+        .map(|(name, frame)| json!({"name": name, "hex": hex(&encoded(frame)), "frame": meaning::frame(frame)}))
+        .collect()
+}
+
+/// Checks that each vector decodes to its sample.
+fn check_frames(samples: &[(&str, Frame)], vectors: &Value) {
     for ((name, frame), vector) in samples.iter().zip(vectors.as_array().expect("a list")) {
         let bytes = unhex(&vector["hex"]);
         let length = usize::from(u16::from_le_bytes([bytes[1], bytes[2]]));
@@ -85,10 +84,16 @@ fn frames_encode_to_their_vectors_and_back() {
     }
 }
 
+#[test]
+fn frames_encode_to_their_vectors_and_back() {
+    let samples = samples::frames();
+    check_frames(&samples, &check_file("frames.json", &frame_vectors(&samples)));
+}
+
 /// A kind is one byte. Every kind that this code knows must have a vector.
 #[test]
 fn every_kind_of_frame_has_a_vector() {
-    let samples = samples::frames();
+    let samples = [samples::frames(), tree::frames(), callers::frames(), readiness::frames()].concat();
     let known: Vec<u8> = (0..=u8::MAX).filter(|kind| Frame::decode(*kind, &[]) != Ok(None)).collect();
     let sampled: std::collections::BTreeSet<u8> = samples.iter().map(|(_, f)| encoded(f)[0]).collect();
     assert_eq!(known, sampled.into_iter().collect::<Vec<u8>>());

@@ -1,10 +1,7 @@
 //! The counters of an agent, for metrics and status.
 
 use crate::model::Instant;
-use crate::wire::callers::CALLER_KINDS;
-use crate::wire::kind::KINDS;
-use crate::wire::readiness::READINESS_KIND;
-use crate::wire::tree::TREE_KINDS;
+use crate::wire::frame::KINDS;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -46,29 +43,23 @@ impl Ages {
     }
 }
 
-const KIND_COUNT: usize = KINDS.len() + TREE_KINDS.len() + CALLER_KINDS.len() + 1;
-
-fn all_kinds() -> impl Iterator<Item = &'static (u8, &'static str)> {
-    KINDS.iter().chain(&TREE_KINDS).chain(&CALLER_KINDS).chain([&READINESS_KIND])
-}
-
 /// The number of frames and their bytes, by kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameCounts {
-    known: [(u64, u64); KIND_COUNT],
+    known: [(u64, u64); KINDS.len()],
     unknown: (u64, u64),
 }
 
 impl Default for FrameCounts {
     fn default() -> Self {
-        Self { known: [(0, 0); KIND_COUNT], unknown: (0, 0) }
+        Self { known: [(0, 0); KINDS.len()], unknown: (0, 0) }
     }
 }
 
 impl FrameCounts {
     pub(crate) fn add(&mut self, frames: impl Iterator<Item = (u8, usize)>) {
         for (kind, bytes) in frames {
-            let at = all_kinds().position(|(known, _)| *known == kind);
+            let at = KINDS.iter().position(|(known, _)| *known == kind);
             let count = at.and_then(|at| self.known.get_mut(at)).unwrap_or(&mut self.unknown);
             count.0 += 1;
             count.1 += bytes as u64;
@@ -77,7 +68,7 @@ impl FrameCounts {
 
     /// The name of each kind, with the number of its frames and their bytes.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64, u64)> {
-        let words = all_kinds().map(|(_, word)| *word).chain(["unknown"]);
+        let words = KINDS.iter().map(|(_, word)| *word).chain(["unknown"]);
         words
             .zip(self.known.iter().chain([&self.unknown]))
             .map(|(word, (frames, bytes))| (word, *frames, *bytes))

@@ -1,18 +1,11 @@
-//! The frames with which a member asks another one who has looked up services there.
+//! The bodies of the frames with which a member asks another one who has looked up services there.
 //!
-//! [`Frame`](super::Frame) is public and exhaustive, so it cannot get new variants. Its decoder skips these kinds, as earlier
-//! releases do. All times are ages, so the clocks of the two hosts need not agree.
+//! All times are ages, so the clocks of the two hosts need not agree.
 
-use super::codec::{self, Malformed, fixed64};
+use super::codec::fixed64;
 use crate::model::NodeKey;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
-
-const REQUEST: u8 = 38;
-const RESPONSE: u8 = 39;
-
-/// The number of each kind of [`CallerFrame`], with its label in counters.
-pub const CALLER_KINDS: [(u8, &str); 2] = [(REQUEST, "callers_request"), (RESPONSE, "callers_response")];
 
 /// How a caller looks up a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -193,39 +186,4 @@ pub struct CallerResponse {
     pub after: Option<CallerKey>,
     /// The page.
     pub page: CallerPage,
-}
-
-/// A frame of a survey.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum CallerFrame {
-    /// See [`CallerRequest`].
-    Request(CallerRequest),
-    /// See [`CallerResponse`].
-    Response(CallerResponse),
-}
-
-impl CallerFrame {
-    /// Appends kind, length and body to `out`.
-    pub fn encode_into(&self, out: &mut Vec<u8>) {
-        super::frame::enclose(out, |out| match self {
-            Self::Request(request) => {
-                codec::encode_into(request, out);
-                REQUEST
-            }
-            Self::Response(response) => {
-                codec::encode_into(response, out);
-                RESPONSE
-            }
-        });
-    }
-
-    /// Decodes the body of a frame of `kind`; `None` if that is another kind.
-    pub fn decode(kind: u8, body: &[u8]) -> Result<Option<Self>, Malformed> {
-        Ok(match kind {
-            REQUEST => Some(Self::Request(codec::decode(body)?)),
-            RESPONSE => Some(Self::Response(codec::decode(body)?)),
-            _ => None,
-        })
-    }
 }

@@ -16,12 +16,9 @@
 //!
 //! Every bound is checked before a byte is interpreted, and no input causes a panic.
 
-use super::callers::CallerFrame;
 use super::codec::Malformed;
 use super::frame::{FRAME_OVERHEAD_BYTES, Frame};
-use super::readiness::CatalogReadiness;
 use super::seal::NONCE_BYTES;
-use super::tree::TreeFrame;
 use crate::model::KeyId;
 
 const MAGIC: [u8; 2] = *b"Sh";
@@ -226,30 +223,6 @@ impl Iterator for Frames<'_> {
     }
 }
 
-/// A frame of any kind that this version knows.
-#[derive(Debug)]
-pub(crate) enum KnownFrame {
-    Released(Frame),
-    Tree(TreeFrame),
-    Callers(Box<CallerFrame>),
-    Readiness(CatalogReadiness),
-}
-
-impl KnownFrame {
-    fn decode(kind: u8, body: &[u8]) -> Result<Option<Self>, Malformed> {
-        if let Some(frame) = Frame::decode(kind, body)? {
-            return Ok(Some(Self::Released(frame)));
-        }
-        if let Some(frame) = TreeFrame::decode(kind, body)? {
-            return Ok(Some(Self::Tree(frame)));
-        }
-        if let Some(readiness) = CatalogReadiness::decode(kind, body)? {
-            return Ok(Some(Self::Readiness(readiness)));
-        }
-        Ok(CallerFrame::decode(kind, body)?.map(|frame| Self::Callers(Box::new(frame))))
-    }
-}
-
 impl<'a> Frames<'a> {
     /// The frames in `body`, the bytes after the header.
     pub const fn new(body: &'a [u8]) -> Self {
@@ -265,12 +238,6 @@ impl<'a> Frames<'a> {
             rest = body.get(length..)?;
             Some((kind, FRAME_OVERHEAD_BYTES + length))
         })
-    }
-
-    /// Like iterating, but with the frames that [`Frame`] lacks. Stop at the first error.
-    pub(crate) fn known(mut self) -> impl Iterator<Item = Result<KnownFrame, Malformed>> + use<'a> {
-        std::iter::from_fn(move || self.next_encoded())
-            .filter_map(|frame| frame.and_then(|(kind, body)| KnownFrame::decode(kind, body)).transpose())
     }
 
     /// The kind and the body of the next frame.

@@ -4,13 +4,15 @@
 //! bytes after the known fields of a body. So agents of different versions understand each other.
 //!
 //! The table in this file lists the frames, each with its number, its label in counters, and its body. A number
-//! never changes and is never used again. [`Frame`] is released and exhaustive, so later frames have types of their own: 36 and
-//! 37 are in `wire::tree`, 38 and 39 in `wire::callers`, 40 in `wire::readiness`.
+//! never changes and is never used again.
 
+use super::callers::{CallerRequest, CallerResponse};
 use super::codec::{self, Malformed};
 use super::exam::Exam;
 use super::keyring::SharedKeyring;
 use super::packed::Packed;
+use super::readiness::CatalogReadiness;
+use super::tree::{Branch, BranchReceipt};
 use crate::model::{Generation, NodeKey, UserEvent};
 use std::net::SocketAddr;
 
@@ -156,6 +158,16 @@ frames! {
     /// Members that did not answer the sender's headcount, by the first four bytes of their keys. An empty list accompanies
     /// the pings of a headcount.
     35 "absent" Absent(body: Vec<[u8; 4]>);
+    /// See [`Branch`].
+    36 "branch" Branch(body: Branch);
+    /// The sender has the records of a [`Branch`], and has taken its range over.
+    37 "branch_ack" BranchAck(body: BranchReceipt);
+    /// See [`CallerRequest`].
+    38 "callers_request" CallersRequest(body: CallerRequest);
+    /// See [`CallerResponse`].
+    39 "callers_response" CallersResponse(body: Box<CallerResponse>);
+    /// Sent alongside a [`JoinReply`], unless the sender's catalog is complete.
+    40 "readiness" Readiness(body: CatalogReadiness);
 }
 
 impl Frame {
@@ -165,17 +177,12 @@ impl Frame {
     ///
     /// If the body is over 65,535 bytes. Callers limit its size.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
-        enclose(out, |out| self.encode_body(out));
+        let start = out.len();
+        out.extend([0; FRAME_OVERHEAD_BYTES]);
+        let kind = self.encode_body(out);
+        let length = out.len() - start - FRAME_OVERHEAD_BYTES;
+        let length = u16::try_from(length).expect("a frame's body is bounded by the datagram");
+        out[start] = kind;
+        out[start + 1..start + 3].copy_from_slice(&length.to_le_bytes());
     }
-}
-
-/// Appends a frame to `out`. `body` appends its body and returns its kind.
-pub(super) fn enclose(out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>) -> u8) {
-    let start = out.len();
-    out.extend([0; FRAME_OVERHEAD_BYTES]);
-    let kind = body(out);
-    let length = out.len() - start - FRAME_OVERHEAD_BYTES;
-    let length = u16::try_from(length).expect("a frame's body is bounded by the datagram");
-    out[start] = kind;
-    out[start + 1..start + 3].copy_from_slice(&length.to_le_bytes());
 }

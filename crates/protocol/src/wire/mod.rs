@@ -16,7 +16,6 @@ pub mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod keyring;
-pub mod kind;
 pub mod large;
 pub mod linked;
 mod messages;

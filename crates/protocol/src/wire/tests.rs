@@ -5,7 +5,6 @@ use super::datagram::{HEADER_BYTES, frames_of_plain, open};
 use super::exam::Exam;
 use super::frame::*;
 use super::keyring::{SharedKey, SharedKeyring, SharedStamp};
-use super::kind::KINDS;
 use super::seal::{Broken, NONCE_BYTES, SEAL_BYTES, SealKey};
 use super::*;
 use crate::model::*;

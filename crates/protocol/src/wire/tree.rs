@@ -1,17 +1,8 @@
-//! The frames with which records spread along a tree.
-//!
-//! [`Frame`](super::Frame) is public and exhaustive, so it cannot get new variants. Its decoder skips these kinds, as earlier
-//! releases do.
+//! The bodies of the frames with which records spread along a tree.
 
-use super::codec::{self, Malformed, fixed64};
+use super::codec::fixed64;
 use crate::model::NodeKey;
 use serde::{Deserialize, Serialize};
-
-const BRANCH: u8 = 36;
-const BRANCH_ACK: u8 = 37;
-
-/// The number of each kind of [`TreeFrame`], with its label in counters.
-pub const TREE_KINDS: [(u8, &str); 2] = [(BRANCH, "branch"), (BRANCH_ACK, "branch_ack")];
 
 /// The position of a member in the order that trees divide: by zone, and then by key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -53,41 +44,6 @@ pub struct BranchReceipt {
     /// The sender's clock in microseconds, modulo 2^32. So each acknowledgement is a sample of the round-trip time, also one
     /// for an earlier attempt (RFC 7323).
     pub sent_us: u32,
-}
-
-/// A frame of the tree.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum TreeFrame {
-    /// See [`Branch`].
-    Branch(Branch),
-    /// The sender has the records, and has taken the range over.
-    BranchAck(BranchReceipt),
-}
-
-impl TreeFrame {
-    /// Appends kind, length and body to `out`.
-    pub fn encode_into(&self, out: &mut Vec<u8>) {
-        super::frame::enclose(out, |out| match self {
-            Self::Branch(branch) => {
-                codec::encode_into(branch, out);
-                BRANCH
-            }
-            Self::BranchAck(receipt) => {
-                codec::encode_into(receipt, out);
-                BRANCH_ACK
-            }
-        });
-    }
-
-    /// Decodes the body of a frame of `kind`; `None` if that is another kind.
-    pub fn decode(kind: u8, body: &[u8]) -> Result<Option<Self>, Malformed> {
-        Ok(match kind {
-            BRANCH => Some(Self::Branch(codec::decode(body)?)),
-            BRANCH_ACK => Some(Self::BranchAck(codec::decode(body)?)),
-            _ => None,
-        })
-    }
 }
 
 /// The number of the zone that a node's tags name. The region has the upper half, so that its zones are adjacent. Zones with

@@ -46,10 +46,18 @@ impl Agent {
             self.drain();
             self.members.end_frames();
         }
-        self.replica.handle_tree_frame(from, &mut datagram.frames, &self.members, &mut self.cx);
+        self.replica.handle_tree_frames(from, &mut datagram.frames, &self.members, &mut self.cx);
         self.drain();
-        if let Some(frame) = datagram.frames.callers.take() {
-            self.surveys.handle_frame(*frame, datagram.may_be_replayed, self.members.peers(), &mut self.cx);
+        if let Some(request) = datagram.frames.callers_request {
+            self.surveys.handle_request(
+                request,
+                datagram.may_be_replayed,
+                self.members.peers(),
+                &mut self.cx,
+            );
+        }
+        if let Some(response) = datagram.frames.callers_response.take() {
+            self.surveys.handle_response(*response, self.members.peers(), &mut self.cx);
         }
         let mut others = std::mem::take(&mut datagram.frames.others);
         for frame in others.drain(..) {

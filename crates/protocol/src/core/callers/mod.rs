@@ -25,7 +25,8 @@ use super::config::DATAGRAM_BYTES_MIN;
 use super::context::Cx;
 use super::members::Peers;
 use super::replica::Replica;
-use crate::wire::callers::{CallerFrame, CallerResponse};
+use crate::wire::Frame;
+use crate::wire::callers::CallerResponse;
 
 /// Bytes of a response apart from its rows, at most.
 const RESPONSE_BYTES: usize = 96;
@@ -82,9 +83,8 @@ impl CallerExchange<'_> {
             let page =
                 table.map(|it| it.page(request.query, request.after, room, cx.now)).unwrap_or_default();
             let (survey, after) = (request.survey, request.after);
-            let frame =
-                CallerFrame::Response(CallerResponse { survey, responder: cx.own.key(), after, page });
-            let fits = datagram.push_with(|out| frame.encode_into(out));
+            let response = CallerResponse { survey, responder: cx.own.key(), after, page };
+            let fits = datagram.push(&Frame::CallersResponse(Box::new(response)));
             debug_assert!(fits, "a page is made to fit");
             cx.out.datagrams.push(super::Outgoing { to, bytes: datagram.finish() });
         }

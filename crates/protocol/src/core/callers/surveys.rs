@@ -3,7 +3,6 @@
 //! Requests are paced instead of limited by a window, so members that never respond delay nobody else. A member has one
 //! request outstanding, and keeps no state: any request may be repeated.
 
-use crate::core::Outgoing;
 use crate::core::bucket::{Bucket, Rate};
 use crate::core::context::Cx;
 use crate::core::deadline::{AgentTimer, earliest};
@@ -11,7 +10,7 @@ use crate::core::members::Peers;
 use crate::model::{Instant, NodeKey};
 use crate::wire::Frame;
 use crate::wire::callers::{
-    CallerCoverage, CallerFrame, CallerKey, CallerQuery, CallerRequest, CallerResponse, CallerRow,
+    CallerCoverage, CallerKey, CallerQuery, CallerRequest, CallerResponse, CallerRow,
 };
 use rand::RngExt as _;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -145,17 +144,14 @@ impl Survey {
         self.retries.insert((retry_at, key));
         // The member counts back from the arrival of the request, but the period must keep its start.
         let running_ms = millis(SURVEY_MAX.saturating_sub(self.deadline.since(cx.now)));
-        let request = CallerFrame::Request(CallerRequest {
+        let request = Frame::CallersRequest(CallerRequest {
             survey: self.number,
             asker: cx.own.key(),
             query: CallerQuery { within_ms: self.query.within_ms.saturating_add(running_ms), ..self.query },
             after: member.after,
             wants_small: member.attempts > FULL_SIZE_ATTEMPTS,
         });
-        let mut datagram = cx.out.datagrams.build(cx.config.plain_bytes_max());
-        datagram.push(&Frame::For(key));
-        datagram.push_with(|out| request.encode_into(out));
-        cx.out.datagrams.push(Outgoing { to, bytes: datagram.finish() });
+        cx.out.datagrams.send(to, &[Frame::For(key), request]);
     }
 
     fn handle_response(&mut self, response: CallerResponse, now: Instant) {
@@ -269,30 +265,27 @@ impl CallerSurveys {
     }
 
     /// `may_be_replayed` says that the datagram is sealed and names no receiver.
-    pub(crate) fn handle_frame(
+    pub(crate) fn handle_request(
         &mut self,
-        frame: CallerFrame,
+        request: CallerRequest,
         may_be_replayed: bool,
         peers: &Peers,
         cx: &mut Cx,
     ) {
-        match frame {
-            CallerFrame::Request(request) => {
-                let is_member = peers.get(request.asker).is_some_and(|peer| peer.state.is_live());
-                if !is_member || may_be_replayed || cx.own.is_displaced() {
-                    cx.out.count_drop("unproved");
-                } else if self.requests.len() >= REQUESTS_MAX {
-                    cx.out.count_drop("ask_over_rate");
-                } else {
-                    self.requests.push_back(request);
-                }
-            }
-            CallerFrame::Response(response) => {
-                if let Some(survey) = self.surveys.iter_mut().find(|it| it.number == response.survey) {
-                    survey.handle_response(response, cx.now);
-                    self.send_due(peers, cx);
-                }
-            }
+        let is_member = peers.get(request.asker).is_some_and(|peer| peer.state.is_live());
+        if !is_member || may_be_replayed || cx.own.is_displaced() {
+            cx.out.count_drop("unproved");
+        } else if self.requests.len() >= REQUESTS_MAX {
+            cx.out.count_drop("ask_over_rate");
+        } else {
+            self.requests.push_back(request);
+        }
+    }
+
+    pub(crate) fn handle_response(&mut self, response: CallerResponse, peers: &Peers, cx: &mut Cx) {
+        if let Some(survey) = self.surveys.iter_mut().find(|survey| survey.number == response.survey) {
+            survey.handle_response(response, cx.now);
+            self.send_due(peers, cx);
         }
     }
 

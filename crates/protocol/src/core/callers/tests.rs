@@ -4,7 +4,7 @@ use super::*;
 use crate::core::testing::{LooseParts, addr, key};
 use crate::model::Instant;
 use crate::wire::callers::CallerRequest;
-use crate::wire::datagram::{KnownFrame, frames_of_plain};
+use crate::wire::datagram::frames_of_plain;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use std::collections::BTreeMap;
@@ -195,16 +195,12 @@ impl Surveying {
         CallerExchange { surveys: &mut self.surveys, peers: members.peers(), replica, cx }
     }
 
-    fn receive(&mut self, frame: CallerFrame, may_be_replayed: bool) {
-        self.surveys.handle_frame(frame, may_be_replayed, self.parts.members.peers(), &mut self.parts.cx);
+    fn receive(&mut self, request: CallerRequest, may_be_replayed: bool) {
+        self.surveys.handle_request(request, may_be_replayed, self.parts.members.peers(), &mut self.parts.cx);
     }
 
-    fn sent(&mut self) -> Vec<(SocketAddr, usize, CallerFrame)> {
-        let frame_of = |bytes: &[u8]| {
-            frames_of_plain(bytes)
-                .known()
-                .find_map(|it| if let Ok(KnownFrame::Callers(it)) = it { Some(*it) } else { None })
-        };
+    fn sent(&mut self) -> Vec<(SocketAddr, usize, Frame)> {
+        let frame_of = |bytes: &[u8]| frames_of_plain(bytes).flatten().last();
         let datagrams = std::iter::from_fn(|| self.parts.cx.out.datagrams.pop());
         datagrams.map(|it| (it.to, it.bytes.len(), frame_of(&it.bytes).unwrap())).collect()
     }
@@ -214,12 +210,13 @@ impl Surveying {
         let number = self.exchange().begin(query(CallerSelection::All)).unwrap();
         loop {
             for (_, _, frame) in self.sent() {
-                let CallerFrame::Request(request) = frame else { panic!("{frame:?}") };
+                let Frame::CallersRequest(request) = frame else { panic!("{frame:?}") };
                 if let Some(page) = respond(&request) {
                     let response =
                         CallerResponse { survey: number, responder: key(2), after: request.after, page };
-                    self.receive(CallerFrame::Response(response.clone()), false);
-                    self.receive(CallerFrame::Response(response), false);
+                    let LooseParts { cx, members, .. } = &mut self.parts;
+                    self.surveys.handle_response(response.clone(), members.peers(), cx);
+                    self.surveys.handle_response(response, members.peers(), cx);
                 }
             }
             if let SurveyState::Ended(members) = self.exchange().poll(number) {
@@ -231,15 +228,9 @@ impl Surveying {
     }
 }
 
-fn request(asker: u8) -> CallerFrame {
+fn request(asker: u8) -> CallerRequest {
     let query = query(CallerSelection::All);
-    CallerFrame::Request(CallerRequest {
-        survey: 7,
-        asker: key(asker),
-        query,
-        after: None,
-        wants_small: true,
-    })
+    CallerRequest { survey: 7, asker: key(asker), query, after: None, wants_small: true }
 }
 
 fn table_with_longest_texts(rows: u32) -> CallerTable {
@@ -271,7 +262,8 @@ fn only_live_members_get_responses_within_the_budget_of_answers() {
     let budget = node.parts.cx.config.gossip_bytes_per_s_max;
     assert_eq!(responses.len(), budget.div_ceil(DATAGRAM_BYTES_MIN));
     for (to, bytes, frame) in responses {
-        let CallerFrame::Response(CallerResponse { page, .. }) = frame else { panic!("{frame:?}") };
+        let Frame::CallersResponse(response) = frame else { panic!("{frame:?}") };
+        let page = response.page;
         assert!(to == addr(2) && bytes <= DATAGRAM_BYTES_MIN && page.rows.len() == 1 && page.next.is_some());
     }
 }

@@ -4,7 +4,6 @@
 
 use crate::core::config::{Config, DATAGRAM_BYTES_MIN};
 use crate::core::outbox::path_size::PathSizes;
-use crate::wire::tree::TreeFrame;
 use crate::wire::{ClusterHash, DatagramBuilder, Frame};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -80,12 +79,6 @@ impl Datagrams {
         let size = bytes.len();
         self.push(Outgoing { to, bytes });
         size
-    }
-
-    pub(crate) fn send_tree_frame(&mut self, to: SocketAddr, frame: &TreeFrame) {
-        let mut datagram = self.build(self.config.plain_bytes_max());
-        datagram.push_with(|out| frame.encode_into(out));
-        self.push(Outgoing { to, bytes: datagram.finish() });
     }
 
     pub(crate) fn push(&mut self, out: Outgoing) {

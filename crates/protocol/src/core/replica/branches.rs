@@ -6,43 +6,39 @@ use crate::core::dissemination::{Age, Dissemination, SpreadCx};
 use crate::core::members::MemberList;
 use crate::core::transport::SortedFrames;
 use crate::model::NodeKey;
-use crate::wire::tree::TreeFrame;
+use crate::wire::Frame;
 use std::net::SocketAddr;
 
 impl Replica {
-    /// Handles the datagram's frame of a tree, if it has one. A branch takes its records out of `frames`.
-    pub(crate) fn handle_tree_frame(
+    /// Handles the datagram's branch and acknowledgement, if it has them. A branch takes its records out of `frames`.
+    pub(crate) fn handle_tree_frames(
         &mut self,
         from: SocketAddr,
         frames: &mut SortedFrames,
         members: &MemberList,
         cx: &mut Cx,
     ) {
-        match frames.tree {
-            // An agent that is about to end could not repeat what gets lost.
-            Some(TreeFrame::Branch(branch)) if cx.own.is_running() => {
-                let (mut records, mut has_news) = (Vec::new(), false);
-                for (record, age) in with_ages(from, frames.take_records(), &frames.ages, members.peers()) {
-                    has_news |=
-                        self.merge_record(&record, RecordPath { from, sender: None, age }, members, cx);
-                    records.push((record, Age::new(age, cx.now)));
-                }
-                let (dissemination, mut spread_cx) = self.lend_dissemination(members, cx);
-                if !records.is_empty()
-                    && dissemination.handle_branch(from, &branch, records, has_news, &mut spread_cx)
-                {
-                    cx.out.datagrams.send_tree_frame(from, &TreeFrame::BranchAck(branch.receipt));
-                }
+        // An agent that is about to end could not repeat what gets lost.
+        if let Some(branch) = frames.branch
+            && cx.own.is_running()
+        {
+            let (mut records, mut has_news) = (Vec::new(), false);
+            for (record, age) in with_ages(from, frames.take_records(), &frames.ages, members.peers()) {
+                has_news |= self.merge_record(&record, RecordPath { from, sender: None, age }, members, cx);
+                records.push((record, Age::new(age, cx.now)));
             }
-            Some(TreeFrame::BranchAck(receipt)) => {
-                let member = members.peers().live_at(from);
-                if let Some((to, receipt)) =
-                    cx.dissemination.handle_ack(receipt, member, &self.relays, cx.now)
-                {
-                    cx.out.datagrams.send_tree_frame(to, &TreeFrame::BranchAck(receipt));
-                }
+            let (dissemination, mut spread_cx) = self.lend_dissemination(members, cx);
+            if !records.is_empty()
+                && dissemination.handle_branch(from, &branch, records, has_news, &mut spread_cx)
+            {
+                cx.out.datagrams.send(from, &[Frame::BranchAck(branch.receipt)]);
             }
-            _ => {}
+        }
+        if let Some(receipt) = frames.branch_ack {
+            let member = members.peers().live_at(from);
+            if let Some((to, receipt)) = cx.dissemination.handle_ack(receipt, member, &self.relays, cx.now) {
+                cx.out.datagrams.send(to, &[Frame::BranchAck(receipt)]);
+            }
         }
     }
 

@@ -9,14 +9,14 @@ use crate::core::lifecycle::Phase;
 use crate::core::members::{MemberFrames, Peers};
 use crate::model::NodeKey;
 use crate::wire::Dropped;
-use crate::wire::callers::CallerFrame;
+use crate::wire::callers::{CallerRequest, CallerResponse};
 use crate::wire::codec::Malformed;
-use crate::wire::datagram::{Frames, KnownFrame};
+use crate::wire::datagram::Frames;
 use crate::wire::frame::{Digest, Frame, Held, Record};
 use crate::wire::packed::Packed;
 use crate::wire::readiness::CatalogReadiness;
 use crate::wire::seal::SEAL_BYTES;
-use crate::wire::tree::TreeFrame;
+use crate::wire::tree::{Branch, BranchReceipt};
 use std::net::SocketAddr;
 
 /// Frames that are processed in one datagram.
@@ -46,7 +46,7 @@ impl Inbound {
     }
 }
 
-/// The frames of one datagram.
+/// The frames of one datagram. If a kind that has an `Option` here occurs several times, the last frame counts.
 #[derive(Default)]
 pub(crate) struct SortedFrames {
     pub(crate) members: MemberFrames,
@@ -54,10 +54,10 @@ pub(crate) struct SortedFrames {
     pub(crate) ages: Vec<u32>,
     /// What the sender has of the tables that it asks for or lists. `None` if it reads no packed answers.
     pub(crate) held: Option<Vec<Held>>,
-    /// The last frame of a tree.
-    pub(crate) tree: Option<TreeFrame>,
-    /// The last frame of a survey.
-    pub(crate) callers: Option<Box<CallerFrame>>,
+    pub(crate) branch: Option<Branch>,
+    pub(crate) branch_ack: Option<BranchReceipt>,
+    pub(crate) callers_request: Option<CallerRequest>,
+    pub(crate) callers_response: Option<Box<CallerResponse>>,
     /// How ready the agent is that admits this node, if it says so.
     pub(crate) readiness: Option<CatalogReadiness>,
     /// The frames that stand for themselves.
@@ -84,8 +84,8 @@ impl SortedFrames {
     fn clear(&mut self) {
         (self.members.swim, self.members.location, self.meant_for) = (None, None, None);
         (self.join_token, self.size_limit, self.held) = (None, None, None);
-        (self.tree, self.callers, self.has_packed) = (None, None, false);
-        self.readiness = None;
+        (self.branch, self.branch_ack, self.readiness) = (None, None, None);
+        (self.callers_request, self.callers_response, self.has_packed) = (None, None, false);
         self.members.updates.clear();
         self.ages.clear();
         self.others.clear();
@@ -165,24 +165,9 @@ impl PeerTransport {
     fn sort(&mut self, source: SocketAddr, frames: Frames<'_>, is_former: bool, cx: &mut Cx) {
         self.sorted.clear();
         cx.out.stats.frames_received.add(frames.sizes().take(FRAMES_MAX));
-        for frame in frames.known().take(FRAMES_MAX) {
+        for frame in frames.take(FRAMES_MAX) {
+            let Ok(frame) = frame else { return self.drop_from(source, Dropped::Malformed, cx) };
             let sorted = &mut self.sorted;
-            let frame = match frame {
-                Ok(KnownFrame::Released(frame)) => frame,
-                Ok(KnownFrame::Tree(frame)) => {
-                    sorted.tree = Some(frame);
-                    continue;
-                }
-                Ok(KnownFrame::Callers(frame)) => {
-                    sorted.callers = Some(frame);
-                    continue;
-                }
-                Ok(KnownFrame::Readiness(readiness)) => {
-                    sorted.readiness = Some(readiness);
-                    continue;
-                }
-                Err(Malformed) => return self.drop_from(source, Dropped::Malformed, cx),
-            };
             match frame {
                 Frame::Swim(swim) => sorted.members.swim = Some(swim),
                 Frame::Members(updates) => sorted.members.updates.extend(updates),
@@ -198,6 +183,11 @@ impl PeerTransport {
                 Frame::Keyring(_) | Frame::KeyringDigest(_) if is_former => {}
                 Frame::JoinToken(token) => sorted.join_token = Some(token),
                 Frame::SizeLimit(bytes) => sorted.size_limit = Some(bytes),
+                Frame::Branch(branch) => sorted.branch = Some(branch),
+                Frame::BranchAck(receipt) => sorted.branch_ack = Some(receipt),
+                Frame::CallersRequest(request) => sorted.callers_request = Some(request),
+                Frame::CallersResponse(response) => sorted.callers_response = Some(response),
+                Frame::Readiness(readiness) => sorted.readiness = Some(readiness),
                 Frame::Held(held) => sorted.held = Some(held),
                 // One at most, so that a small datagram cannot contain much more work than a full plain one.
                 Frame::Packed(packed) if !sorted.has_packed => {

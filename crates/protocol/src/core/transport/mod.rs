@@ -52,20 +52,17 @@ pub(crate) struct JoinSender {
 
 impl JoinSender {
     pub(crate) fn answer(self, answer: Frame, cx: &mut Cx) {
-        let frames: Vec<Frame> = [answer].into_iter().chain(self.token.map(Frame::JoinToken)).collect();
-        cx.out.send(self.addr, &frames);
+        self.answer_as(CatalogReadiness::Complete, answer, cx);
     }
 
     /// Like [`Self::answer`], and says how ready this agent is unless it is complete.
     pub(crate) fn answer_as(self, readiness: CatalogReadiness, answer: Frame, cx: &mut Cx) {
-        let mut datagram = cx.out.datagrams.build(cx.config.plain_bytes_max());
-        for frame in [answer].into_iter().chain(self.token.map(Frame::JoinToken)) {
-            datagram.push(&frame);
-        }
+        let mut frames = vec![answer];
+        frames.extend(self.token.map(Frame::JoinToken));
         if readiness != CatalogReadiness::Complete {
-            datagram.push_with(|out| readiness.encode_into(out));
+            frames.push(Frame::Readiness(readiness));
         }
-        cx.out.datagrams.push(Outgoing { to: self.addr, bytes: datagram.finish() });
+        cx.out.send(self.addr, &frames);
     }
 }
 

@@ -9,7 +9,7 @@ use crate::core::members::Peers;
 use crate::model::Instant;
 use crate::wire::Frame;
 use crate::wire::frame::{Liveness, Record};
-use crate::wire::tree::{Branch, BranchReceipt, TreeFrame, TreePosition, TreeRange};
+use crate::wire::tree::{Branch, BranchReceipt, TreePosition, TreeRange};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -236,7 +236,7 @@ impl Broadcast {
     /// Returns whether the datagram could be made. Another sender may have filled its own more than this agent may.
     fn send(&self, part: &OpenPart, members: usize, to: TreePosition, cx: &mut TreeCx<'_>) -> bool {
         let Some(peer) = cx.peers.get(to.key) else { return false };
-        let branch = TreeFrame::Branch(Branch {
+        let branch = Frame::Branch(Branch {
             receipt: BranchReceipt { number: part.number, sent_us: clock_us(cx.now) },
             broadcast: self.id,
             range: part.range,

@@ -4,9 +4,10 @@ use super::*;
 use crate::core::Outgoing;
 use crate::model::{EntryKey, Generation};
 use crate::wire::ClusterHash;
-use crate::wire::datagram::{KnownFrame, open};
+use crate::wire::Frame;
+use crate::wire::datagram::open;
 use crate::wire::frame::{Body, Epoch, Head, Item, Liveness, MemberUpdate};
-use crate::wire::tree::{TreeFrame, TreePosition};
+use crate::wire::tree::TreePosition;
 
 const OWN: NodeKey = NodeKey(1);
 const SENDER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1)), 2);
@@ -62,14 +63,11 @@ impl TreeFixture {
     }
 
     fn sent(&mut self) -> Vec<Branch> {
-        let branch_in = |out: Outgoing| match open(&out.bytes, ClusterHash::of("test"), 1_400)
-            .expect("opens")
-            .known()
-            .next()
-        {
-            Some(Ok(KnownFrame::Tree(TreeFrame::Branch(branch)))) => branch,
-            other => panic!("{other:?} is no branch"),
-        };
+        let branch_in =
+            |out: Outgoing| match open(&out.bytes, ClusterHash::of("test"), 1_400).expect("opens").next() {
+                Some(Ok(Frame::Branch(branch))) => branch,
+                other => panic!("{other:?} is no branch"),
+            };
         std::iter::from_fn(|| self.datagrams.pop()).map(branch_in).collect()
     }
 
