@@ -2,7 +2,7 @@
 
 use super::datagram::{ClusterHash, DatagramBuilder, open};
 use super::frame::{Answer, Body, FRAME_OVERHEAD_BYTES, Frame, Item};
-use super::port_report::{PortReport, ServerReport};
+use super::port_report::PortReport;
 use super::signature::InstanceSignature;
 use super::{codec, crash_list, record, remote_drain};
 use crate::model::NodeKey;
@@ -31,10 +31,8 @@ pub fn frame(kind: u8, body: &[u8]) {
     if let Some(state) = remote_drain::decode(body) {
         assert_eq!(remote_drain::decode(&codec::encode(&state)), Some(state));
     }
-    if let Some(servers) = ServerReport::find_in(body) {
-        let report = PortReport::decode(body).expect("released agents can read the first part");
-        let table = PortReport::table_in(body).expect("the second part precedes the third");
-        assert_eq!(ServerReport::find_in(&report.encode_with(table, &servers)), Some(servers));
+    if let Ok(report) = codec::decode::<PortReport>(body) {
+        assert_eq!(codec::decode(&codec::encode(&report)), Ok(report));
     }
     for has_crashed in [false, true] {
         assert_eq!(crash_list::contains(&crash_list::updated(body, "web", has_crashed), "web"), has_crashed);

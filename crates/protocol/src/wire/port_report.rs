@@ -3,7 +3,6 @@
 //! A report is an entry in the table of the member that made it, with a kind of its own. So it is spread and
 //! repaired like every entry, and agents that do not know the kind relay it.
 
-use super::codec::{self, Malformed};
 use super::frame::Epoch;
 use crate::model::{EntryKey, Generation, Incarnation, NodeKey, Port, Version};
 use serde::{Deserialize, Serialize};
@@ -22,20 +21,29 @@ pub fn handshake_key(port: Port) -> EntryKey {
     EntryKey::from_parts(HANDSHAKE_PORT_KIND, &port.to_string())
 }
 
+/// The body of a report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PortReport {
+    pub(crate) ports: PortFindings,
+    /// How far the reporter's copy of the node's table was complete when it wrote the report.
+    pub(crate) table: (Generation, Version),
+    pub(crate) servers: ServerFindings,
+}
+
 /// The result of one member's latest port check of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PortReport {
+pub(crate) struct PortFindings {
     /// The epoch in which the node was accused.
-    pub epoch: Epoch,
+    pub(crate) epoch: Epoch,
     /// Its incarnation at that time.
-    pub incarnation: Incarnation,
+    pub(crate) incarnation: Incarnation,
     /// The members that accuse the node make round 1. One member makes each later round. For every port the
     /// latest round counts. Round 0 is about a restarting node, and has `closed` ports if its host seems to be off.
-    pub round: u16,
+    pub(crate) round: u16,
     /// The ports that accepted a connection, in ascending order.
-    pub open: Vec<Port>,
+    pub(crate) open: Vec<Port>,
     /// The ports that did not, as far as an earlier round had found them open.
-    pub closed: Vec<Port>,
+    pub(crate) closed: Vec<Port>,
 }
 
 /// What a deputy knows about the server behind an open port. Where deputies disagree, the greatest value wins.
@@ -51,9 +59,9 @@ pub(crate) enum ServerState {
     Alive,
 }
 
-/// The last part of a report, which versions up to 0.4.0 neither write nor read.
+/// What the same check says about the node's host and about the servers behind the open ports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ServerReport {
+pub(crate) struct ServerFindings {
     /// The address at which any deputy has reached the host since its agent's last answer.
     pub(crate) reached_at: Option<IpAddr>,
     /// The `open` ports without a sign of life, in ascending order.
@@ -62,38 +70,11 @@ pub(crate) struct ServerReport {
     pub(crate) is_lost: bool,
 }
 
-impl ServerReport {
-    /// Finds this part in the body of an entry.
-    pub(crate) fn find_in(body: &[u8]) -> Option<Self> {
-        codec::decode::<(PortReport, (Generation, Version), Self)>(body).ok().map(|(.., servers)| servers)
-    }
-
+impl ServerFindings {
     /// The state behind one of the report's `open` ports.
     pub(crate) fn state_of(&self, port: Port) -> ServerState {
         let position = self.quiet.binary_search_by_key(&port, |(port, _)| *port);
         position.map_or(ServerState::Alive, |position| self.quiet[position].1)
-    }
-}
-
-impl PortReport {
-    /// Decodes the body of an entry.
-    pub fn decode(body: &[u8]) -> Result<Self, Malformed> {
-        codec::decode(body)
-    }
-
-    /// Encodes the body of an entry.
-    pub fn encode(&self) -> Vec<u8> {
-        codec::encode(self)
-    }
-
-    /// Like [`Self::encode`], followed by how far the reporter's copy of the node's table is complete, and by `servers`.
-    pub(crate) fn encode_with(&self, table: (Generation, Version), servers: &ServerReport) -> Vec<u8> {
-        codec::encode(&(self, table, servers))
-    }
-
-    /// The table position that [`Self::encode_with`] has appended. Earlier releases append nothing.
-    pub(crate) fn table_in(body: &[u8]) -> Option<(Generation, Version)> {
-        codec::decode::<(Self, _)>(body).ok().map(|(_, table)| table)
     }
 }
 
@@ -112,22 +93,31 @@ pub fn subject_of(key: &EntryKey) -> Option<NodeKey> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::codec;
 
     #[test]
-    fn released_decoders_read_a_mute_port_as_open() {
-        let report =
-            PortReport { epoch: Epoch(7), incarnation: 1, round: 2, open: vec![80, 81], closed: Vec::new() };
-        let table = (Generation(3), Version::default());
-        let servers = ServerReport {
-            reached_at: Some([10, 0, 0, 1].into()),
-            quiet: vec![(81, ServerState::Hung)],
-            is_lost: false,
+    fn report_keeps_its_bytes_and_needs_all_its_parts() {
+        let report = PortReport {
+            ports: PortFindings {
+                epoch: Epoch(7),
+                incarnation: 1,
+                round: 2,
+                open: vec![80, 81],
+                closed: Vec::new(),
+            },
+            table: (Generation(3), Version::default()),
+            servers: ServerFindings {
+                reached_at: Some([10, 0, 0, 1].into()),
+                quiet: vec![(81, ServerState::Hung)],
+                is_lost: false,
+            },
         };
-        let (old, new) = (codec::encode(&(&report, table)), report.encode_with(table, &servers));
+        let (ports, table, servers) = ([7, 1, 2, 2, 80, 81, 0], [3, 0], [1, 0, 10, 0, 0, 1, 1, 81, 3, 0]);
+        let bytes = [&ports[..], &table, &servers].concat();
 
-        assert_eq!(new, [&old[..], &[1, 0, 10, 0, 0, 1, 1, 81, 3, 0]].concat());
-        assert_eq!((PortReport::decode(&new), PortReport::table_in(&new)), (Ok(report), Some(table)));
-        assert_eq!([old, new].map(|body| ServerReport::find_in(&body)), [None, Some(servers)]);
+        assert_eq!(codec::encode(&report), bytes);
+        assert_eq!(codec::decode(&bytes), Ok(report));
+        assert!(codec::decode::<PortReport>(&bytes[..ports.len() + table.len()]).is_err());
     }
 
     #[test]

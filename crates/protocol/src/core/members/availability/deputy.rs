@@ -21,7 +21,7 @@ use crate::core::members::swim::{Peers, rank_for};
 use crate::core::replica::catalog::Catalog;
 use crate::model::{Instant, NodeKey, Port};
 use crate::wire::frame::MemberUpdate;
-use crate::wire::port_report::{PortReport, ServerReport, ServerState};
+use crate::wire::port_report::{PortFindings, ServerFindings, ServerState};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -122,7 +122,7 @@ pub(super) struct Deputy {
     reread_at: Instant,
     has_stale_targets: bool,
     /// This agent's entry about the member.
-    pub(super) published: Option<(PortReport, ServerReport)>,
+    pub(super) published: Option<(PortFindings, ServerFindings)>,
     /// An overdue probe, or a suspected partition, asks for a session before anybody has reported the member.
     pub(super) requested: Option<SessionPurpose>,
     /// Since when the member has lacked deputies, and when to think about stepping in again.
@@ -312,12 +312,12 @@ impl Deputy {
         member: &CheckedMember<'_>,
         reports: &PortReports,
         now: Instant,
-    ) -> Option<(PortReport, ServerReport)> {
+    ) -> Option<(PortFindings, ServerFindings)> {
         if member.state == OwnerStatus::Answers || member.is_restored {
             return None;
         }
         let Some(session) = &self.session else {
-            return Some((self.watch.as_ref()?.report()?, ServerReport::default()));
+            return Some((self.watch.as_ref()?.report()?, ServerFindings::default()));
         };
         let is_sure = member.state != OwnerStatus::Reported && now >= session.unsure_until;
         let Some(report) =
@@ -337,7 +337,7 @@ impl Deputy {
         let quiet = session.servers().filter(|(_, state)| *state != ServerState::Alive).collect();
         let is_lost = session.host.state == HostReach::Lost;
         let reached_at = if is_lost { None } else { reports.reached_at };
-        Some((report.clone(), ServerReport { reached_at, quiet, is_lost }))
+        Some((report.clone(), ServerFindings { reached_at, quiet, is_lost }))
     }
 
     /// When to call [`Self::review`] and [`Self::report`] again.

@@ -21,8 +21,9 @@ use crate::core::saved::{SavedMember, SavedPorts, SavedStatus};
 use crate::core::signal::Signal;
 use crate::core::transport::proof::Proofs;
 use crate::model::{Instant, NodeKey, OpenPorts, Port, PortSign, PortTroubles};
+use crate::wire::codec;
 use crate::wire::frame::MemberUpdate;
-use crate::wire::port_report::{PortReport, ServerReport, ServerState, report_key};
+use crate::wire::port_report::{PortReport, ServerState, report_key};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -65,7 +66,7 @@ const fn runs(server: ServerState) -> bool {
 
 fn gather_evidence(port: Port, reports: &PortReports, own: Option<&CheckSession>) -> PortEvidence {
     let own_closure = own.and_then(|session| session.closed_in(port));
-    let counts = |by: &&AuthoredReport| by.author.may_run() && own_closure <= Some(by.report.round);
+    let counts = |by: &&AuthoredReport| by.author.may_run() && own_closure <= Some(by.report.ports.round);
     let servers = || {
         let of_others = reports.vouches(port).map(|(_, by)| by).filter(counts).map(|by| by.server_at(port));
         of_others.chain(own.and_then(|session| session.vouch_for(port, reports)))
@@ -323,16 +324,8 @@ impl PortChecks {
     ) {
         let body = catalog.bytes(by, &report_key(key)).unwrap_or_default();
         let reports = &mut self.members.entry(key).or_default().reports.by_author;
-        if let Ok(report) = PortReport::decode(body) {
-            reports.insert(
-                by,
-                AuthoredReport {
-                    report,
-                    table: PortReport::table_in(body),
-                    servers: ServerReport::find_in(body),
-                    author,
-                },
-            );
+        if let Ok(report) = codec::decode(body) {
+            reports.insert(by, AuthoredReport { report, author });
             self.authors.insert((by, key));
         } else {
             reports.remove(&by);
@@ -378,7 +371,9 @@ impl PortChecks {
         let report = ports.deputy.report(member, &ports.reports, cx.now);
         if report != ports.deputy.published && cx.own.is_running() {
             let table = member.catalog.owner(key).map(Owner::position).unwrap_or_default();
-            let body = report.as_ref().map(|(report, servers)| report.encode_with(table, servers).into());
+            let body = report
+                .clone()
+                .map(|(ports, servers)| codec::encode(&PortReport { ports, table, servers }).into());
             cx.out.signal(Signal::PortsChecked { subject: key, report: body });
             ports.deputy.published = report;
         }

@@ -3,12 +3,11 @@
 //! Reports are ordered by a counter, the *round*, because agents share no clock. A deputy that finds an open port closed
 //! reports that in a round above all that it has seen, which voids the earlier vouches. A deputy that connects after seeing that
 //! round reports in the same round, and within a round a vouch wins. So a stale vouch from behind a partition revives nothing.
-//! Agents of all releases apply this rule.
 
 use super::evidence::Availability;
 use crate::model::{Generation, Incarnation, NodeKey, Port, Version};
 use crate::wire::frame::Epoch;
-use crate::wire::port_report::{PortReport, ServerReport, ServerState};
+use crate::wire::port_report::{PortFindings, PortReport, ServerFindings, ServerState};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -21,22 +20,18 @@ const FIRST_VOUCH_ROUND: u16 = 2;
 #[derive(Debug)]
 pub(super) struct AuthoredReport {
     pub(super) report: PortReport,
-    /// How much of the member's table the author had.
-    pub(super) table: Option<(Generation, Version)>,
-    /// `None` if the author's release does not wait for signs of life.
-    pub(super) servers: Option<ServerReport>,
     pub(super) author: Availability,
 }
 
 impl AuthoredReport {
     /// The state behind one of its open ports.
     pub(super) fn server_at(&self, port: Port) -> ServerState {
-        self.servers.as_ref().map_or(ServerState::Unwatched, |servers| servers.state_of(port))
+        self.report.servers.state_of(port)
     }
 
     /// Whether the author can be relied on to notice a frozen server or a reopened port.
     pub(super) fn is_by_deputy(&self) -> bool {
-        self.author == Availability::Responsive && self.servers.is_some() && self.report.round > RESTART_ROUND
+        self.author == Availability::Responsive && self.report.ports.round > RESTART_ROUND
     }
 }
 
@@ -60,13 +55,13 @@ pub(super) struct PortReports {
 
 impl PortReports {
     pub(super) fn current(&self) -> impl Iterator<Item = (NodeKey, &AuthoredReport)> {
-        let is_current = |report: &PortReport| {
+        let is_current = |report: &PortFindings| {
             self.about.is_some_and(|(epoch, incarnation)| {
                 report.epoch == epoch && report.incarnation >= incarnation
             })
         };
         let all = self.by_author.iter().map(|(author, authored)| (*author, authored));
-        all.filter(move |(_, authored)| is_current(&authored.report))
+        all.filter(move |(_, authored)| is_current(&authored.report.ports))
     }
 
     /// Call this after a change of the reports or the member, with `None` if the member answers. `own` is this agent's report.
@@ -74,32 +69,32 @@ impl PortReports {
         &mut self,
         about: Option<(Epoch, Incarnation)>,
         addr: IpAddr,
-        mut own: Option<&ServerReport>,
+        mut own: Option<&ServerFindings>,
     ) {
         if about.is_none() || about > self.about {
             *self = Self { by_author: std::mem::take(&mut self.by_author), ..Self::default() };
             own = None;
         }
         self.about = about;
-        self.newest_table = self.current().map(|(_, by)| by.table).fold(self.newest_table, Ord::max);
+        self.newest_table =
+            self.current().map(|(_, by)| Some(by.report.table)).fold(self.newest_table, Ord::max);
         let running = || {
-            self.current().filter(|(_, by)| by.author.may_run()).flat_map(|(_, by)| &by.servers).chain(own)
+            self.current().filter(|(_, by)| by.author.may_run()).map(|(_, by)| &by.report.servers).chain(own)
         };
         self.is_lost = (self.is_lost || running().any(|servers| servers.is_lost))
             && running().all(|servers| servers.reached_at != Some(addr));
-        let is_reported =
-            self.current().filter_map(|(_, by)| by.servers.as_ref()?.reached_at).any(|at| at == addr);
+        let is_reported = self.current().any(|(_, by)| by.report.servers.reached_at == Some(addr));
         self.reached_at = (!self.is_lost && (is_reported || self.reached_at == Some(addr))).then_some(addr);
         let mut closures = std::mem::take(&mut self.closures);
         let mut is_host_off = self.is_host_off;
-        for (_, AuthoredReport { report, .. }) in self.current() {
+        for report in self.current().map(|(_, by)| &by.report.ports) {
             is_host_off |= says_off(report);
             for port in &report.closed {
                 let round = closures.entry(*port).or_default();
                 *round = report.round.max(*round);
             }
         }
-        for (_, AuthoredReport { report, .. }) in self.current() {
+        for report in self.current().map(|(_, by)| &by.report.ports) {
             closures.retain(|port, round| *round > report.round || !lists(&report.open, *port));
         }
         self.closures = closures;
@@ -127,24 +122,25 @@ impl PortReports {
 
     /// Whether an agent that joins now would learn that the port is closed.
     pub(super) fn is_closure_published(&self, port: Port) -> bool {
-        self.closures.contains_key(&port) && self.current().any(|(_, by)| lists(&by.report.closed, port))
+        self.closures.contains_key(&port)
+            && self.current().any(|(_, by)| lists(&by.report.ports.closed, port))
     }
 
     /// The round for a connection that begins now.
     pub(super) fn round(&self) -> u16 {
-        let rounds = self.current().map(|(_, authored)| authored.report.round);
+        let rounds = self.current().map(|(_, authored)| authored.report.ports.round);
         rounds.chain(self.closures.values().copied()).fold(FIRST_VOUCH_ROUND, Ord::max)
     }
 
     /// The reports that have the port as open, unless it was found closed since.
     pub(super) fn vouches(&self, port: Port) -> impl Iterator<Item = (NodeKey, &AuthoredReport)> {
         let stands = !self.closures.contains_key(&port);
-        self.current().filter(move |(_, authored)| stands && lists(&authored.report.open, port))
+        self.current().filter(move |(_, authored)| stands && lists(&authored.report.ports.open, port))
     }
 
     /// The ports that any report has as open, with repetitions.
     pub(super) fn open_ports(&self) -> impl Iterator<Item = Port> {
-        self.current().flat_map(|(_, authored)| authored.report.open.iter().copied())
+        self.current().flat_map(|(_, authored)| authored.report.ports.open.iter().copied())
     }
 
     pub(super) const fn is_host_off(&self) -> bool {
@@ -152,7 +148,7 @@ impl PortReports {
     }
 
     pub(super) fn says_host_runs(&self) -> bool {
-        self.current().any(|(_, by)| by.author.may_run() && says_on(&by.report))
+        self.current().any(|(_, by)| by.author.may_run() && says_on(&by.report.ports))
     }
 }
 
@@ -160,10 +156,10 @@ pub(super) fn lists(ports: &[Port], port: Port) -> bool {
     ports.binary_search(&port).is_ok()
 }
 
-const fn says_off(report: &PortReport) -> bool {
+const fn says_off(report: &PortFindings) -> bool {
     report.round == RESTART_ROUND && !report.closed.is_empty()
 }
 
-const fn says_on(report: &PortReport) -> bool {
+const fn says_on(report: &PortFindings) -> bool {
     report.closed.is_empty() || !report.open.is_empty()
 }

@@ -14,7 +14,7 @@ use crate::core::context::Cx;
 use crate::core::event::Event;
 use crate::model::{Instant, Port, PortSign};
 use crate::wire::frame::MemberUpdate;
-use crate::wire::port_report::PortReport;
+use crate::wire::port_report::PortFindings;
 use std::time::Duration;
 
 const WATCH_EVERY: Duration = Duration::from_secs(2);
@@ -58,14 +58,14 @@ impl RestartWatch {
         self.round.as_ref().map_or(self.next_round, |round| round.due)
     }
 
-    pub(super) fn report(&self) -> Option<PortReport> {
+    pub(super) fn report(&self) -> Option<PortFindings> {
         let MemberUpdate { epoch, incarnation, addr, .. } = self.member;
         let closed = match self.power {
             HostPower::Unknown => return None,
             HostPower::On => Vec::new(),
             HostPower::Off => vec![addr.port()],
         };
-        Some(PortReport { epoch, incarnation, round: RESTART_ROUND, open: Vec::new(), closed })
+        Some(PortFindings { epoch, incarnation, round: RESTART_ROUND, open: Vec::new(), closed })
     }
 
     /// Makes the attempt that is due. Returns whether to ping the member.

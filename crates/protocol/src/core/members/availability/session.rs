@@ -12,7 +12,7 @@ use crate::core::context::Cx;
 use crate::core::event::Event;
 use crate::model::{Instant, Port, PortSign};
 use crate::wire::frame::MemberUpdate;
-use crate::wire::port_report::{PortReport, ServerState};
+use crate::wire::port_report::{PortFindings, ServerState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::time::Duration;
@@ -62,7 +62,7 @@ pub(super) struct CheckSession {
     /// When the running attempt ends, or the next one begins.
     pub(super) due: Instant,
     /// The current result. A check in progress changes it only when it has found something.
-    pub(super) report: Option<PortReport>,
+    pub(super) report: Option<PortFindings>,
     pub(super) host: CheckedHost,
     ports: BTreeMap<Port, PortResult>,
     /// For each open port, with the number of the check that opened it.
@@ -156,7 +156,7 @@ impl CheckSession {
             PortResult::Open(_) | PortResult::Untried | PortResult::Skipped => {
                 reports.closed_in(port).is_none()
             }
-            PortResult::Closed => reports.vouches(port).any(|(_, by)| by.report.round >= self.round),
+            PortResult::Closed => reports.vouches(port).any(|(_, by)| by.report.ports.round >= self.round),
         }
     }
 
@@ -351,7 +351,7 @@ impl CheckSession {
         }
         if self.purpose == SessionPurpose::Vouch {
             let ports = || self.ports.keys().copied();
-            self.report = Some(PortReport {
+            self.report = Some(PortFindings {
                 epoch: self.member.epoch,
                 incarnation: self.member.incarnation,
                 round: self.round,

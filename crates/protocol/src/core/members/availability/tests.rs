@@ -10,7 +10,7 @@ use crate::core::Config;
 use crate::core::testing::alive;
 use crate::model::{Instant, NodeKey, Port, PortSign, PortTrouble, Silence};
 use crate::wire::frame::{Epoch, Liveness};
-use crate::wire::port_report::{PortReport, ServerReport, ServerState};
+use crate::wire::port_report::{PortFindings, PortReport, ServerFindings, ServerState};
 use Availability::*;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
@@ -89,14 +89,15 @@ fn respond(session: &mut CheckSession, number: u64, ports: &[Port], reports: &Po
     session.handle_signs(number, &signs, &web(), reports, Instant::START)
 }
 
-fn report(round: u16, open: &[Port], closed: &[Port]) -> PortReport {
-    PortReport { epoch: Epoch(7), incarnation: 3, round, open: open.to_vec(), closed: closed.to_vec() }
+fn report(round: u16, open: &[Port], closed: &[Port]) -> PortFindings {
+    PortFindings { epoch: Epoch(7), incarnation: 3, round, open: open.to_vec(), closed: closed.to_vec() }
 }
 
-fn receive(reports: &mut PortReports, by: u64, report: Option<PortReport>) {
+fn receive(reports: &mut PortReports, by: u64, report: Option<PortFindings>) {
     reports.by_author.remove(&NodeKey(by));
-    reports.by_author.extend(report.map(|report| {
-        (NodeKey(by), AuthoredReport { report, table: None, servers: None, author: Responsive })
+    reports.by_author.extend(report.map(|ports| {
+        let report = PortReport { ports, table: Default::default(), servers: ServerFindings::default() };
+        (NodeKey(by), AuthoredReport { report, author: Responsive })
     }));
     reports.update(Some((Epoch(7), 3)), ADDR, None);
 }
@@ -112,7 +113,7 @@ fn latest_round_decides_in_whatever_order_reports_arrive() {
             let (epoch, incarnation) = (Epoch(rng.random_range(7..9)), rng.random_range(2..6));
             all.push((
                 by,
-                PortReport { epoch, incarnation, ..report(rng.random_range(1..5), &open, &closed) },
+                PortFindings { epoch, incarnation, ..report(rng.random_range(1..5), &open, &closed) },
             ));
         }
         let is_open = |port| {
@@ -198,9 +199,9 @@ fn host_stays_reached_only_at_its_address_and_until_the_owner_answers() {
     for (incarnation, addr, is_reached) in [(3, ADDR, true), (3, elsewhere, false), (4, ADDR, false)] {
         let mut reports = PortReports::default();
         receive(&mut reports, 1, Some(report(5, &[80], &[])));
-        assert!(!reports.is_reached(), "an older deputy has seen only a handshake");
+        assert!(!reports.is_reached(), "the deputy has seen only a handshake");
         let by = reports.by_author.get_mut(&NodeKey(1)).expect("was received");
-        by.servers = Some(ServerReport { reached_at: Some(ADDR), ..ServerReport::default() });
+        by.report.servers.reached_at = Some(ADDR);
         reports.update(Some((Epoch(7), 3)), ADDR, None);
         receive(&mut reports, 1, None);
 
