@@ -38,6 +38,8 @@ pub enum LinkedKey {
     Instance(Arc<str>, Arc<str>, u64),
     /// A node of a cluster: a [`LinkedNode`].
     Node(Arc<str>, NodeKey),
+    /// For how many milliseconds a cluster has been silent. Only the members of one cluster tell each other this.
+    Silence(Arc<str>),
 }
 
 impl LinkedKey {
@@ -49,7 +51,8 @@ impl LinkedKey {
             | Self::Wanted(cluster, _)
             | Self::Service(cluster, _)
             | Self::Instance(cluster, ..)
-            | Self::Node(cluster, _) => Some(cluster),
+            | Self::Node(cluster, _)
+            | Self::Silence(cluster) => Some(cluster),
         }
     }
 
@@ -68,6 +71,7 @@ impl LinkedKey {
             Self::Service(cluster, name) => format!("s{S}{cluster}{S}{name}"),
             Self::Instance(cluster, name, at) => format!("i{S}{cluster}{S}{name}{S}{at:016x}"),
             Self::Node(cluster, key) => format!("n{S}{cluster}{S}{:016x}", key.0),
+            Self::Silence(cluster) => format!("q{S}{cluster}"),
         }
     }
 
@@ -90,26 +94,12 @@ impl LinkedKey {
             ["s", cluster, name] => Self::Service(Arc::from(*cluster), Arc::from(*name)),
             ["i", cluster, name, at] => Self::Instance(Arc::from(*cluster), Arc::from(*name), hex(at)?),
             ["n", cluster, key] => Self::Node(Arc::from(*cluster), NodeKey(hex(key)?)),
+            ["q", cluster] => Self::Silence(Arc::from(*cluster)),
             _ => return None,
         };
         let is_whole = parts.iter().all(|part| !part.is_empty());
         (is_whole && key.id() == **id).then_some(key)
     }
-}
-
-/// The key of the entry in which a node says for how many milliseconds `cluster` has been silent. [`LinkedKey`] is exhaustive,
-/// so it cannot get a variant for it.
-#[doc(hidden)]
-pub fn silence_entry(cluster: &str) -> Option<EntryKey> {
-    let id = format!("q{SEPARATOR}{cluster}");
-    (id.len() <= ID_BYTES_MAX).then(|| EntryKey::Unknown(LINKED_KIND, Arc::from(id)))
-}
-
-/// The cluster of a [`silence_entry`]; `None` for other entries.
-#[doc(hidden)]
-pub fn silent_cluster(entry: &EntryKey) -> Option<&str> {
-    let EntryKey::Unknown(LINKED_KIND, id) = entry else { return None };
-    id.strip_prefix('q')?.strip_prefix(SEPARATOR)
 }
 
 /// Joins a stamp and the body that it orders.
@@ -294,6 +284,7 @@ pub fn is_valid(key: &LinkedKey, body: &[u8]) -> bool {
         }),
         LinkedKey::Instance(_, name, _) => decode(body).is_ok_and(|it| is_instance(&it, name)),
         LinkedKey::Node(_, key) => decode(body).is_ok_and(|node| is_node(&node, Some(*key))),
+        LinkedKey::Silence(_) => decode::<u64>(body).is_ok(),
         LinkedKey::State(_) => decode::<LinkState>(body).is_ok(),
         LinkedKey::Speaker => decode::<Speaker>(body).is_ok(),
         LinkedKey::Wanted(..) => body.is_empty(),
@@ -327,6 +318,7 @@ mod tests {
             LinkedKey::Service(eu.clone(), web.clone()),
             LinkedKey::Instance(eu.clone(), web.clone(), 0xabc),
             LinkedKey::Node(eu.clone(), NodeKey(7)),
+            LinkedKey::Silence(eu.clone()),
         ];
         for key in keys {
             let entry = key.to_entry().expect("is short enough");
@@ -335,6 +327,7 @@ mod tests {
         for id in ["", "x", "l", "l\n", "s\neu", "i\neu\nweb\nabc", "n\neu\n+00000000000000f", "l\neu\n"] {
             assert_eq!(LinkedKey::of(&EntryKey::Unknown(LINKED_KIND, Arc::from(id))), None, "{id:?}");
         }
+        assert_eq!(LinkedKey::Silence(eu).id(), "q\neu");
         let long = LinkedKey::Service("c".repeat(128).into(), "s".repeat(400).into());
         assert_eq!(long.to_entry(), None);
     }

@@ -309,9 +309,11 @@ impl Links {
     pub fn note(&mut self, agent: &Agent, event: &Event) {
         match event {
             Event::EntryChanged(owner, entry) => {
-                self.members_changed |= self.witness_reports.update(agent, *owner, entry);
                 let Some(key) = LinkedKey::of(entry) else { return };
-                self.entries.update(agent, *owner, &key, entry);
+                match &key {
+                    LinkedKey::Silence(cluster) => self.witness_reports.update(agent, *owner, cluster, entry),
+                    _ => self.entries.update(agent, *owner, &key, entry),
+                }
                 if key.is_content() {
                     self.propagate_change(key);
                 } else {

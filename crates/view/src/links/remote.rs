@@ -140,7 +140,9 @@ impl Remote {
             }
             LinkedKey::Instance(..) => instances.extend(body.and_then(|body| decode(body).ok())),
             LinkedKey::Node(..) => nodes.extend(body.and_then(|body| decode(body).ok())),
-            LinkedKey::Speaker | LinkedKey::State(_) | LinkedKey::Wanted(..) => return,
+            LinkedKey::Speaker | LinkedKey::State(_) | LinkedKey::Wanted(..) | LinkedKey::Silence(_) => {
+                return;
+            }
         }
         let mut described = (BTreeSet::new(), BTreeSet::new());
         described.0.extend(nodes.iter().filter_map(|node| self.put_node(key, node, None)));

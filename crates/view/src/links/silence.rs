@@ -12,7 +12,7 @@ use super::reports::{SILENT_AFTER, millis};
 use super::{Links, TICK, is_alive, speakers};
 use crate::core::Agent;
 use crate::model::{EntryKey, Instant, NodeKey};
-use crate::wire::linked::{LinkedKey, decode, encode, silence_entry, silent_cluster, split_stamp};
+use crate::wire::linked::{LinkedKey, decode, encode, split_stamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -103,9 +103,8 @@ pub(super) struct WitnessReports {
 }
 
 impl WitnessReports {
-    /// Handles a changed entry. Returns whether it is a witness report.
-    pub(super) fn update(&mut self, agent: &Agent, owner: NodeKey, entry: &EntryKey) -> bool {
-        let Some(cluster) = silent_cluster(entry) else { return false };
+    /// Handles the change of `owner`'s entry about the silence of `cluster`.
+    pub(super) fn update(&mut self, agent: &Agent, owner: NodeKey, cluster: &str, entry: &EntryKey) {
         let body = agent.packed_entry(owner, entry).and_then(|(_, _, entry)| split_stamp(entry.raw_body()?));
         let silent_ms = body.and_then(|(_, body)| decode(body.get(1..)?).ok());
         let witnesses = self.by_cluster.entry(cluster.to_owned()).or_default();
@@ -116,7 +115,6 @@ impl WitnessReports {
         if witnesses.is_empty() {
             self.by_cluster.remove(cluster);
         }
-        true
     }
 
     /// The longest silence of `cluster` that a live witness reports. A failed witness's report may refer to an earlier
@@ -151,7 +149,7 @@ impl Links {
                 reporters.contains(&own) || outranking.take(OTHER_WITNESSES).count() < OTHER_WITNESSES
             };
             let is_due = if is_witness { clock.poll_due(agent, now) } else { clock.published.is_some() };
-            if let Some(entry) = silence_entry(cluster).filter(|_| is_due) {
+            if is_due && let Some(entry) = LinkedKey::Silence(cluster.clone()).to_entry() {
                 agent.put_entry(entry, is_witness.then(|| own_body(&encode(&millis(silent)))), now);
                 clock.published = is_witness.then_some(SilenceSpan(silent, now));
             }
