@@ -41,8 +41,6 @@ pub enum Happening {
 pub struct Journal {
     lines: Vec<Logged>,
     statuses: usize,
-    /// [`Report`](crate::Report) and its other parts are public and exhaustive, so they cannot get a field for this.
-    zone_bytes: u64,
 }
 
 impl Journal {
@@ -59,16 +57,7 @@ impl Journal {
     /// Frees the memory of the entries.
     #[doc(hidden)]
     pub fn discard_lines(&mut self) {
-        *self = Self::default().with_zone_bytes(self.zone_bytes);
-    }
-
-    /// Bytes that were sent between zones.
-    pub(crate) const fn zone_bytes(&self) -> u64 {
-        self.zone_bytes
-    }
-
-    pub(crate) fn with_zone_bytes(self, zone_bytes: u64) -> Self {
-        Self { zone_bytes, ..self }
+        *self = Self::default();
     }
 
     pub(super) fn action(&mut self, at: Instant, what: String) {

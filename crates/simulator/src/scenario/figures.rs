@@ -314,8 +314,8 @@ impl Report {
         list.add("datagrams_overflowed", sum(|t| t.datagrams_overflowed));
         list.add("datagrams_shed", sum(|t| t.datagrams_shed));
         list.add("refused_commands", self.refused_commands as f64);
-        if self.journal.zone_bytes() > 0 {
-            list.add("zone_bytes", self.journal.zone_bytes() as f64);
+        if self.zone_bytes > 0 {
+            list.add("zone_bytes", self.zone_bytes as f64);
         }
         if self.line_bytes > 0 {
             list.add("line_bytes", self.line_bytes as f64);

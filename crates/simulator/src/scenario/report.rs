@@ -73,6 +73,9 @@ pub struct Report {
     pub members_alive_min: Option<usize>,
     /// Views that differ from the expected state at the end.
     pub wrong_views: usize,
+    /// Bytes that were sent between zones.
+    #[serde(default)]
+    pub zone_bytes: u64,
     /// Bytes that were sent between clusters.
     #[serde(default)]
     pub line_bytes: u64,
@@ -147,6 +150,7 @@ impl Report {
             queue_max: world.queue_max(),
             members_alive_min: world.members_alive_min(),
             wrong_views: world.wrong_views(),
+            zone_bytes: world.zone_bytes(),
             line_bytes: world.line_bytes(),
             linked: Distribution::default(),
             refused_commands: world.refused_commands(),

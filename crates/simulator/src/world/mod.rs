@@ -177,7 +177,7 @@ impl World {
 
     /// Removes and returns the log.
     pub(crate) fn take_log(&mut self) -> Journal {
-        self.oracle.journal.take().unwrap_or_default().with_zone_bytes(self.zone_bytes())
+        self.oracle.journal.take().unwrap_or_default()
     }
 
     /// Selects the membership protocol, to compare others with Shoal's. Call it before the first agent
