@@ -1,4 +1,4 @@
-use super::{CheckId, CheckStatus, FactTable, InstanceId, Instant, LocalCheck};
+use super::{CheckId, CheckStatus, InstanceId, Instant, LocalCheck};
 use imbl::{OrdMap, OrdSet};
 use std::ops::Deref;
 use std::sync::Arc;
@@ -12,8 +12,6 @@ pub struct LocalChecks {
     by_owner: OrdMap<Option<InstanceId>, OrdSet<CheckId>>,
     /// Instances that other nodes do not see until their checks pass; see [`Self::suspend`].
     suspended: OrdSet<InstanceId>,
-    /// The facts from which some checks are derived. They are here because [`super::LocalState`] cannot get a field.
-    pub(super) fact_table: FactTable,
 }
 
 impl Deref for LocalChecks {
@@ -109,9 +107,7 @@ impl LocalChecks {
 
     /// Whether `self` is a clone of `other`, without comparing the contents.
     pub(crate) fn is_clone_of(&self, other: &Self) -> bool {
-        self.table.ptr_eq(&other.table)
-            && self.suspended.ptr_eq(&other.suspended)
-            && self.fact_table.is_clone_of(&other.fact_table)
+        self.table.ptr_eq(&other.table) && self.suspended.ptr_eq(&other.suspended)
     }
 
     /// The next time at which a check changes without a new result. A check of a suspended instance does not remove it

@@ -75,17 +75,18 @@ pub struct LocalState {
     /// Entries that come from definition files. The next reload of the files may change or remove them, but
     /// not the registrations of API callers.
     pub from_files: OrdSet<EntryKey>,
+    fact_table: FactTable,
 }
 
 impl LocalState {
     /// The definitions, holders and orders from which held instances are derived.
     #[doc(hidden)]
     pub const fn fact_table(&self) -> &FactTable {
-        &self.checks.fact_table
+        &self.fact_table
     }
 
     pub(crate) const fn fact_table_mut(&mut self) -> &mut FactTable {
-        &mut self.checks.fact_table
+        &mut self.fact_table
     }
 
     /// The service to which an id belongs, also while it has no instance.
@@ -119,6 +120,7 @@ impl LocalState {
         self.services.ptr_eq(&other.services)
             && self.checks.is_clone_of(&other.checks)
             && self.from_files.ptr_eq(&other.from_files)
+            && self.fact_table.is_clone_of(&other.fact_table)
     }
 }
 
