@@ -3,7 +3,6 @@
 use super::*;
 use proptest::prelude::*;
 use serde::Deserialize;
-use shoal_protocol::core::NodeAmendment;
 use shoal_protocol::wire::{codec, record};
 
 fn with_settings(net: &mut Net, n: u16, settings: Settings, join: &[SocketAddr]) {
@@ -146,12 +145,12 @@ fn upgraded_agent_names_its_version_without_a_pull() {
     net.agents.insert(addr(1), again);
     net.drain(addr(1));
     net.run(Duration::from_secs(3));
-    net.with(1, |agent, now| agent.amend_node_record(NodeAmendment::Version("0.2.0+a"), now));
+    net.with(1, |agent, now| agent.set_agent_version("9.0.0+a", now));
     let node = |a: &Agent| match a.entry(key(1), &EntryKey::Node) {
         Some((generation, _, Entry::Node(node))) => Some((generation, node.agent_version)),
         _ => None,
     };
-    let expected = Some((Generation(2_000), "0.2.0+a".to_owned()));
+    let expected = Some((Generation(2_000), "9.0.0+a".to_owned()));
     net.until(Duration::from_secs(1), |net| net.all(|a| node(a) == expected));
     assert_eq!(net.agent(2).stats().sync_records, before);
 }

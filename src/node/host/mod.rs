@@ -15,7 +15,7 @@ pub(crate) use watch::{AddressWatch, Purpose, WatchedAddress};
 
 use super::GOSSIP_PORT;
 use super::net::place::{Place, Which, is_link_local, zone_index};
-use crate::core::{Agent, NodeAmendment};
+use crate::core::Agent;
 use crate::model::Instant;
 use crate::os;
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
@@ -277,7 +277,7 @@ pub(crate) fn is_own(ip: IpAddr) -> bool {
 /// to other hosts.
 pub(crate) fn advertise_metrics(agent: &mut Agent, listener: SocketAddr, now: Instant) {
     let ip = if is_own(agent.identity().addr.ip()) { listener.ip() } else { IpAddr::from([0; 4]) };
-    agent.amend_node_record(NodeAmendment::MetricsAddr(SocketAddr::new(ip, listener.port())), now);
+    agent.set_metrics_addr(SocketAddr::new(ip, listener.port()), now);
 }
 
 /// Whether `private` currently selects this address.

@@ -296,7 +296,7 @@ impl Config {
     }
 
     /// The same configuration for a node whose record says, or does not say, that it relays records along trees. After an
-    /// upgrade the record changes together with the version, in [`Agent::amend_node_record`](crate::core::Agent::amend_node_record).
+    /// upgrade the record changes together with the version, in [`Agent::set_agent_version`](crate::core::Agent::set_agent_version).
     #[must_use]
     #[doc(hidden)]
     pub fn with_relay(self, is_relay: bool) -> Self {

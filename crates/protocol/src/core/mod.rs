@@ -71,7 +71,7 @@ pub use keys::sealing::MissingKey;
 pub use keys::transition::FormerEnvelope;
 pub use lifecycle::Identity;
 #[doc(hidden)]
-pub use lifecycle::{NodeAmendment, SearchInput};
+pub use lifecycle::SearchInput;
 pub use members::ForceLeaveError;
 pub use members::availability::PortCheck;
 pub use members::swim::{StockFoca, StockId};

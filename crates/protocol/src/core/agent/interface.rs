@@ -9,7 +9,7 @@ use crate::core::context::Cx;
 use crate::core::inspection::Inspection;
 use crate::core::keys::KeyEvidence;
 use crate::core::keys::Keys;
-use crate::core::lifecycle::{self, Identity, Lifecycle, NodeAmendment, Phase, SearchInput};
+use crate::core::lifecycle::{self, Identity, Lifecycle, Phase, SearchInput};
 use crate::core::members::ForceLeaveError;
 use crate::core::registry::{self, AgentTrouble, RunResult};
 use crate::core::replica::catalog::{MergeRefusal, ServiceState};
@@ -559,10 +559,18 @@ impl Agent {
         self.input(now, |it| it.with_lifecycle(|lifecycle, lower, cx| lifecycle.set_tags(tags, lower, cx)))
     }
 
-    /// Changes what the node's record says about the program that runs the node.
-    #[doc(hidden)]
-    pub fn amend_node_record(&mut self, amendment: NodeAmendment<'_>, now: Instant) {
-        self.input(now, |it| it.with_lifecycle(|lifecycle, lower, cx| lifecycle.amend(amendment, lower, cx)));
+    /// Changes the version in the node's record.
+    pub fn set_agent_version(&mut self, version: &str, now: Instant) {
+        self.input(now, |agent| {
+            agent.with_lifecycle(|lifecycle, lower, cx| lifecycle.set_agent_version(version, lower, cx))
+        });
+    }
+
+    /// Advertises the address of the metrics listener in the node's record, if the record has room for it.
+    pub fn set_metrics_addr(&mut self, addr: SocketAddr, now: Instant) {
+        self.input(now, |agent| {
+            agent.with_lifecycle(|lifecycle, lower, cx| lifecycle.set_metrics_addr(addr, lower, cx))
+        });
     }
 
     /// Sends join requests to these addresses until each has answered. Keeps the addresses to reconnect after

@@ -106,17 +106,6 @@ pub(crate) fn check_tags(tags: &BTreeMap<String, String>, keys: &Keys, cx: &Cx) 
     )
 }
 
-/// A new value for the node's record.
-#[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
-#[non_exhaustive]
-pub enum NodeAmendment<'a> {
-    /// The version of the agent.
-    Version(&'a str),
-    /// The address of the metrics listener.
-    MetricsAddr(SocketAddr),
-}
-
 fn own_record(keys: &Keys, cx: &Cx) -> NodeRecord {
     let identity = cx.own.identity();
     let mut node = NodeRecord {
@@ -198,14 +187,7 @@ impl Lifecycle {
         Ok(())
     }
 
-    pub(crate) fn amend(&mut self, amendment: NodeAmendment<'_>, lower: &mut LowerParts<'_>, cx: &mut Cx) {
-        match amendment {
-            NodeAmendment::Version(version) => self.set_agent_version(version, lower, cx),
-            NodeAmendment::MetricsAddr(addr) => self.set_metrics_addr(addr, lower, cx),
-        }
-    }
-
-    fn set_metrics_addr(&mut self, addr: SocketAddr, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+    pub(crate) fn set_metrics_addr(&mut self, addr: SocketAddr, lower: &mut LowerParts<'_>, cx: &mut Cx) {
         let mut node = own_record(lower.keys, cx);
         node.set_metrics_addr(addr);
         if let Err(error) = validate_size("node tags", &Entry::Node(node), &cx.config) {
@@ -216,7 +198,7 @@ impl Lifecycle {
         self.announce_record(lower, cx);
     }
 
-    fn set_agent_version(&mut self, version: &str, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+    pub(crate) fn set_agent_version(&mut self, version: &str, lower: &mut LowerParts<'_>, cx: &mut Cx) {
         let config = cx.config.clone().with_agent_version(version).with_relay(true);
         let changes = (cx.config.agent_version(), cx.config.is_relay()) != (version, config.is_relay());
         if cx.own.serves_host() && changes {
