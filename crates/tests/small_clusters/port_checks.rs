@@ -8,11 +8,10 @@ fn answer_port_checks(net: &mut Net, open: &[(u16, Port)], tried: &mut Vec<(u16,
         let Event::PortCheckDue(check) = event else { continue };
         assert_eq!(check.addr, addr(0).ip());
         let is_open = |port: &Port| open.iter().any(|(n, of)| key(*n) == check.node && of == port);
-        let found: Vec<Port> = check.ports.iter().copied().filter(is_open).collect();
+        let found: Vec<_> =
+            check.ports.iter().copied().filter(is_open).map(|port| (port, PortSign::Unwatched)).collect();
         tried.push((at.port(), net.now));
-        net.with(at.port(), |agent, now| {
-            agent.handle_port_check(check.node, check.number, &found, true, now)
-        });
+        net.with(at.port(), |agent, now| agent.handle_port_signs(check.node, check.number, &found, now));
     }
 }
 

@@ -133,9 +133,8 @@ fn failed_after(net: &mut Net, seconds: u64, signs: HostSigns) -> usize {
         for (at, event) in std::mem::take(&mut net.events) {
             let Event::PortCheckDue(check) = event else { continue };
             let open = if signs.accepts_connections { &check.ports[..] } else { &[] };
-            net.with(at.port(), |agent, now| {
-                agent.handle_port_check(check.node, check.number, open, true, now)
-            });
+            let found: Vec<_> = open.iter().map(|port| (*port, PortSign::Unwatched)).collect();
+            net.with(at.port(), |agent, now| agent.handle_port_signs(check.node, check.number, &found, now));
         }
     }
     others.into_iter().filter(|of| member(net, *of, 3).status == MemberStatus::Failed).count()

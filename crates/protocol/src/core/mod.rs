@@ -84,18 +84,3 @@ pub use replica::TablePool;
 pub use replica::catalog::ServiceState;
 pub use stats::{AGE_BOUNDS_US, Ages, Stats};
 pub use transport::unknown_senders::UnknownSender;
-
-/// The former name of [`diagnostics`].
-#[deprecated(note = "renamed to `diagnostics`")]
-pub mod exam {
-    pub use super::diagnostics::{Link, SUBJECTS_MAX, Trip};
-}
-/// The former name of [`MissingKey`].
-#[deprecated(note = "renamed to `MissingKey`")]
-pub type StrangeKey = MissingKey;
-/// The former name of [`StockId`].
-#[deprecated(note = "renamed to `StockId`")]
-pub type StockLife = StockId;
-/// The former name of [`UnknownSender`].
-#[deprecated(note = "renamed to `UnknownSender`")]
-pub type Stranger = UnknownSender;

@@ -171,16 +171,3 @@ pub enum Entry {
     /// See [`CheckRecord`].
     Check(CheckRecord),
 }
-
-/// The former name of [`ActiveCheck`].
-#[deprecated(note = "renamed to `ActiveCheck`")]
-pub type Probe = ActiveCheck;
-/// The former name of [`CheckTarget`].
-#[deprecated(note = "renamed to `CheckTarget`")]
-pub type ProbeTarget = CheckTarget;
-/// The former name of [`HttpCheck`].
-#[deprecated(note = "renamed to `HttpCheck`")]
-pub type HttpProbe = HttpCheck;
-/// The former name of [`CheckTls`].
-#[deprecated(note = "renamed to `CheckTls`")]
-pub type ProbeTls = CheckTls;

@@ -340,11 +340,6 @@ impl World {
     pub fn replay(&self) -> String {
         self.replay.clone()
     }
-
-    /// How long after a fault failure verdicts are excused.
-    pub const fn excused_after_fault() -> Duration {
-        EXCUSED_AFTER_FAULT
-    }
 }
 
 /// Have these two been able to reach each other for long enough that a failure verdict would be wrong?

@@ -179,17 +179,6 @@ impl View {
         }
     }
 
-    /// Removes the items for which something better passes.
-    pub fn keep_preferred<'a, T>(
-        &self,
-        items: &mut Vec<T>,
-        scope: PreferenceScope,
-        candidate: impl Fn(&T) -> Candidate<'a>,
-    ) {
-        let mut ranks = self.rank(&items.iter().map(candidate).collect::<Vec<_>>(), scope).into_iter();
-        items.retain(|_| ranks.next().is_some_and(|rank| rank.group == 0));
-    }
-
     /// The rank of each candidate, all of which belong to one service. Those that are not usable come last.
     pub fn rank(&self, candidates: &[Candidate<'_>], scope: PreferenceScope) -> Vec<InstanceRank> {
         let applies = candidates.iter().all(|(_, it, _)| self.applies_preference(it.record.name()));

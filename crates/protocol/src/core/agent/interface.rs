@@ -113,19 +113,6 @@ impl Agent {
         self.input(now, |it| it.members.await_failure(name.key(), prune, &mut it.cx))
     }
 
-    /// Like [`Self::handle_port_signs`], for a caller that tests only the handshake. It ignores `_is_last`.
-    pub fn handle_port_check(
-        &mut self,
-        node: NodeKey,
-        number: u64,
-        open: &[Port],
-        _is_last: bool,
-        now: Instant,
-    ) {
-        let signs: Vec<_> = open.iter().map(|port| (*port, PortSign::Unwatched)).collect();
-        self.handle_port_signs(node, number, &signs, now);
-    }
-
     /// Handles results of [`Event::PortCheckDue`]. Report them as they are found, in any number of calls.
     pub fn handle_port_signs(&mut self, node: NodeKey, check: u64, signs: &[(Port, PortSign)], now: Instant) {
         self.input(now, |agent| agent.members.handle_port_signs(node, check, signs, &agent.cx));
@@ -324,12 +311,6 @@ impl Agent {
         self.transport.unknown_senders()
     }
 
-    /// The former name of [`Self::unknown_senders`].
-    #[deprecated(note = "renamed to `unknown_senders`")]
-    pub fn strangers(&self) -> impl Iterator<Item = &UnknownSender> {
-        self.unknown_senders()
-    }
-
     /// Join addresses that did not answer, and at which no live member is known.
     pub fn unanswered_joins(&self) -> impl Iterator<Item = SocketAddr> {
         self.lifecycle.unanswered(self.members.peers())
@@ -384,17 +365,6 @@ impl Agent {
         now: Instant,
     ) -> Result<LocalState, HolderError> {
         registry::dry_run_holder(state, command, self.replica.catalog(), &self.cx, now)
-    }
-
-    /// The former name of [`Self::dry_run`].
-    #[deprecated(note = "renamed to `dry_run`")]
-    pub fn check(
-        &self,
-        state: &LocalState,
-        command: &LocalCommand,
-        now: Instant,
-    ) -> Result<LocalState, LocalError> {
-        self.dry_run(state, command, now)
     }
 
     /// Applies a command to this host's registrations.

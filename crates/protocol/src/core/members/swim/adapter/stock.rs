@@ -271,12 +271,6 @@ impl StockFoca {
         self.id
     }
 
-    /// The former name of [`Self::id`].
-    #[deprecated(note = "renamed to `id`")]
-    pub const fn life(&self) -> StockId {
-        self.id
-    }
-
     /// All members, including this node. Foca does not report suspicions, so no member is shown as suspect.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.members.values()
