@@ -29,10 +29,3 @@ pub(super) fn dependencies(view: &View) -> BTreeSet<(String, String)> {
 fn service_of(node: &Node, id: &InstanceId) -> Option<String> {
     Some(node.instances.get(id.as_str())?.record.name().to_lowercase())
 }
-
-/// Whether a node has alias checks whose targets its agent does not report. The catalog has only the kind of a check.
-pub(super) fn are_unreported(node: &Node) -> bool {
-    let mut checks =
-        node.checks.values().chain(node.instances.values().flat_map(|instance| instance.checks.values()));
-    node.record.agent_version.starts_with("0.2.") && checks.any(|check| check.record.read().kind == "alias")
-}

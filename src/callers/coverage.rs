@@ -1,6 +1,6 @@
 //! Lists everything that a survey may have missed, so that "nobody" can be trusted when the list is empty.
 
-use super::{aliases, query_row_name};
+use super::query_row_name;
 use crate::core::callers::{CallerCoverage, LookupInterface, MemberCallers, SurveyOutcome};
 use crate::model::{MemberStatus, NodeKey};
 use crate::view::View;
@@ -17,17 +17,15 @@ pub(crate) enum CoverageGapReason {
     NotJoined,
     NoResponse,
     Failed,
-    TooOld,
     NotRecording,
     Truncated,
     DroppedEntries,
     ShortMemory,
     Left,
-    UnknownAlias,
     Consul,
     LinkedCluster,
     PreparedQuery,
-    /// One that a later agent reports.
+    /// One that an agent of another version reports.
     #[serde(other)]
     Other,
 }
@@ -111,7 +109,6 @@ pub(super) fn gaps(
         let reason = match member.outcome {
             SurveyOutcome::Complete => None,
             SurveyOutcome::Silent => Some(CoverageGapReason::NoResponse),
-            SurveyOutcome::TooOld => Some(CoverageGapReason::TooOld),
             SurveyOutcome::NotRecording => Some(CoverageGapReason::NotRecording),
             SurveyOutcome::Truncated => Some(CoverageGapReason::Truncated),
         };
@@ -125,11 +122,6 @@ pub(super) fn gaps(
         let syncs = member.rows.iter().filter(|row| row.interface == LookupInterface::Consul);
         if let Some(age_ms) = syncs.map(|row| row.age_ms).min() {
             add(CoverageGapReason::Consul, names.of(member.node), at(age_ms));
-        }
-        if scope.has_registered
-            && view.node(&names.of(member.node)).is_some_and(|node| aliases::are_unreported(node))
-        {
-            add(CoverageGapReason::UnknownAlias, names.of(member.node), None);
         }
         let dropped =
             [(scope.has_registered, dropped_registered_ms), (scope.has_unknown, dropped_unknown_ms)];
@@ -190,7 +182,6 @@ fn note(gaps: &[CallerGap], now_unix_ms: u64) -> String {
         }
         CoverageGapReason::NoResponse => format!("did not respond: {names}"),
         CoverageGapReason::Failed => format!("marked failed, and not asked: {names}"),
-        CoverageGapReason::TooOld => format!("too old to record lookups (before 0.2.1): {names}"),
         CoverageGapReason::NotRecording => {
             format!("not recording (record_callers = false, or an embedded node): {names}")
         }
@@ -205,9 +196,6 @@ fn note(gaps: &[CallerGap], now_unix_ms: u64) -> String {
         }
         CoverageGapReason::Left => {
             format!("left the cluster with their records, the last one {age} ago: {names}")
-        }
-        CoverageGapReason::UnknownAlias => {
-            format!("too old to report what their alias checks follow (before 0.3.0): {names}")
         }
         CoverageGapReason::Consul => {
             format!("ran `shoal consul` until {age} ago, and callers that ask Consul are not seen: {names}")

@@ -160,7 +160,7 @@ async fn report_names_each_member_that_could_not_tell_for_the_whole_period() {
     let members = [
         member("n1", SurveyOutcome::Complete, coverage(2, None, Some(0))),
         member("n2", SurveyOutcome::Complete, coverage(9, Some(4 * HOUR_MS), None)),
-        member("n3", SurveyOutcome::TooOld, None),
+        member("n3", SurveyOutcome::NotRecording, None),
     ];
     let view = world.context.view.load();
     let gaps = |hours: u64, has_unknown| {
@@ -177,7 +177,7 @@ async fn report_names_each_member_that_could_not_tell_for_the_whole_period() {
         let gap = |it: &Value| format!("{} {}", it["reason"].as_str().unwrap(), it["name"].as_str().unwrap());
         report["gaps"].as_array().unwrap().iter().map(gap).collect::<Vec<_>>().join(", ")
     };
-    let always = "no-response n5, failed n4, too-old n3";
+    let always = "no-response n5, failed n4, not-recording n3";
     assert_eq!(gaps(1, false), always);
     assert_eq!(gaps(1, true), format!("{always}, dropped-entries n1"));
     assert_eq!(gaps(5, false), format!("{always}, dropped-entries n2, short-memory n1"));

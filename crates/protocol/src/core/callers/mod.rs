@@ -42,10 +42,7 @@ pub struct CallerExchange<'a> {
 impl CallerExchange<'_> {
     /// Begins to ask all other live members. Returns the number of the survey, or `None` if [`SURVEYS_MAX`] are running.
     pub fn begin(&mut self, query: CallerQuery) -> Option<u64> {
-        let catalog = self.replica.catalog();
-        // Trees and surveys came with the same release.
-        let is_old = |key| catalog.node_record(key).is_some_and(|node| !node.is_relay());
-        self.surveys.begin(query, is_old, self.peers, self.cx)
+        self.surveys.begin(query, self.peers, self.cx)
     }
 
     /// The state of a survey. One that has ended is returned once.

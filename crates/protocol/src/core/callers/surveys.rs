@@ -27,8 +27,6 @@ const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 /// Attempts for each page. At 10 % loss in both directions, all of them fail for one page in 400 million.
 const ATTEMPTS_MAX: u32 = 12;
-/// Attempts for a member whose record is that of an earlier release. It may have been upgraded a moment ago.
-const ATTEMPTS_IF_OLD: u32 = 2;
 /// Later attempts ask for a small datagram, in case the path drops large ones.
 const FULL_SIZE_ATTEMPTS: u32 = 4;
 /// The time after which a survey ends with what it has.
@@ -45,8 +43,6 @@ pub enum SurveyOutcome {
     Complete,
     /// It did not respond, or stopped responding.
     Silent,
-    /// It did not respond, and runs an earlier release.
-    TooOld,
     /// It does not record lookups.
     NotRecording,
     /// The survey ran out of time or memory before the member's last page.
@@ -80,7 +76,6 @@ pub enum SurveyState {
 /// A member that has not sent its last page.
 struct PendingMember {
     result: MemberCallers,
-    is_old: bool,
     after: Option<CallerKey>,
     attempts: u32,
     /// `None` while it is in the queue.
@@ -123,10 +118,10 @@ impl Survey {
             self.retries.pop_first();
             let Some(member) = self.pending.get_mut(&key) else { continue };
             member.retry_at = None;
-            match member.attempts {
-                ATTEMPTS_IF_OLD.. if member.is_old => self.finish(key, SurveyOutcome::TooOld, now),
-                ATTEMPTS_MAX.. => self.finish(key, SurveyOutcome::Silent, now),
-                _ => self.queue.push_back(key),
+            if member.attempts >= ATTEMPTS_MAX {
+                self.finish(key, SurveyOutcome::Silent, now);
+            } else {
+                self.queue.push_back(key);
             }
         }
     }
@@ -173,7 +168,7 @@ impl Survey {
         if page.next.is_none() {
             return self.finish(key, SurveyOutcome::Complete, now);
         }
-        (member.after, member.attempts, member.is_old) = (page.next, 0, false);
+        (member.after, member.attempts) = (page.next, 0);
         if let Some(at) = member.retry_at.take() {
             self.retries.remove(&(at, key));
             self.queue.push_back(key);
@@ -211,20 +206,14 @@ impl CallerSurveys {
         Self { surveys: Vec::new(), pace: Bucket::new(PACE, now), requests: VecDeque::new() }
     }
 
-    pub(super) fn begin(
-        &mut self,
-        query: CallerQuery,
-        is_old: impl Fn(NodeKey) -> bool,
-        peers: &Peers,
-        cx: &mut Cx,
-    ) -> Option<u64> {
+    pub(super) fn begin(&mut self, query: CallerQuery, peers: &Peers, cx: &mut Cx) -> Option<u64> {
         if self.surveys.len() >= SURVEYS_MAX {
             return None;
         }
         let pending = |&node: &NodeKey| {
             let result =
                 MemberCallers { node, outcome: SurveyOutcome::Silent, coverage: None, rows: Vec::new() };
-            (node, PendingMember { result, is_old: is_old(node), after: None, attempts: 0, retry_at: None })
+            (node, PendingMember { result, after: None, attempts: 0, retry_at: None })
         };
         let number = cx.rng.random();
         self.surveys.push(Survey {
