@@ -314,7 +314,7 @@ impl MemberList {
         self.restored = RestoredMembers::new(saved, cx);
         self.port_checks.note_own_absence(cx.now);
         for member in self.restored.iter() {
-            self.port_checks.restore(member, catalog, cx);
+            self.port_checks.restore(member, catalog);
             cx.out.emit(Event::MemberChanged(member.key));
         }
     }

@@ -189,7 +189,7 @@ impl Deputy {
     fn read_targets(&mut self, member: &CheckedMember<'_>, cx: &Cx) {
         self.has_stale_targets = cx.now < self.reread_at;
         if !self.has_stale_targets {
-            self.targets = CheckTargets::read(&member.known, member.catalog, &cx.config);
+            self.targets = CheckTargets::read(&member.known, member.catalog);
             self.reread_at = cx.now + self.targets.reusable_for();
         }
     }

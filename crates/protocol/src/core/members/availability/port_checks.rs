@@ -251,7 +251,7 @@ impl PortChecks {
         self.limits.unsure_until = now + CHECK_EVERY;
     }
 
-    pub(crate) fn restore(&mut self, saved: &SavedMember, catalog: &Catalog, cx: &Cx) {
+    pub(crate) fn restore(&mut self, saved: &SavedMember, catalog: &Catalog) {
         if saved.is_proven {
             self.proven.insert(saved.key, saved.addr);
         }
@@ -261,7 +261,7 @@ impl PortChecks {
         }
         let mut closed = BTreeSet::new();
         if saved.status == SavedStatus::Failed {
-            closed = CheckTargets::read(&saved.as_update(), catalog, &cx.config).ports;
+            closed = CheckTargets::read(&saved.as_update(), catalog).ports;
             closed.retain(|port| !accepting.contains_key(port));
         }
         let ports = self.members.entry(saved.key).or_default();

@@ -23,15 +23,9 @@ pub(super) struct ServerWait {
     /// The first handshake since the last sign of life.
     since: Option<Instant>,
     lag: Duration,
-    /// Nobody has seen it respond to EOF, so silence ranks it last but causes no failover.
-    may_ignore_eof: bool,
 }
 
 impl ServerWait {
-    pub(super) fn new(may_ignore_eof: bool) -> Self {
-        Self { may_ignore_eof, ..Self::default() }
-    }
-
     pub(super) const fn state(&self) -> ServerState {
         self.state
     }
@@ -40,8 +34,8 @@ impl ServerWait {
     pub(super) fn next(&self) -> Option<Instant> {
         let patience = match self.state {
             ServerState::Pending | ServerState::Unwatched | ServerState::Alive => MUTE_AFTER,
-            ServerState::Mute if !self.may_ignore_eof => HUNG_AFTER,
-            ServerState::Mute | ServerState::Hung => return None,
+            ServerState::Mute => HUNG_AFTER,
+            ServerState::Hung => return None,
         };
         Some(self.since? + self.lag + patience)
     }
@@ -52,7 +46,6 @@ impl ServerWait {
 
     pub(super) fn end(&mut self, state: ServerState, now: Instant) {
         self.state = state;
-        self.may_ignore_eof &= state != ServerState::Alive;
         if let Some(since) = self.since.take() {
             // A longer wait was a freeze, and not a queue.
             self.lag = if now.since(since) < CHECK_EVERY { now.since(since) } else { Duration::ZERO };

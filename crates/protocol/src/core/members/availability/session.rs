@@ -307,8 +307,7 @@ impl CheckSession {
             {
                 self.ports.insert(port, PortResult::Open(check.round));
                 self.round = self.round.max(check.round);
-                let wait = ServerWait::new(targets.may_ignore_eof);
-                self.servers.entry(port).or_insert((number, wait)).1.begin(now);
+                self.servers.entry(port).or_insert_with(|| (number, ServerWait::default())).1.begin(now);
                 has_opened = true;
             }
             if let (Some(state), Some((opened_by, wait))) = (found, self.servers.get_mut(&port))

@@ -1,8 +1,7 @@
 //! Reads from a member's table which of its ports others may connect to.
 
-use crate::core::config::Config;
 use crate::core::replica::catalog::Catalog;
-use crate::model::{ContactablePorts, EntryKey, Port, RegistrarKind, is_version_before};
+use crate::model::{ContactablePorts, EntryKey, Port, RegistrarKind};
 use crate::wire::frame::MemberUpdate;
 use crate::wire::port_report::handshake_key;
 use crate::wire::record;
@@ -12,16 +11,12 @@ use std::time::Duration;
 const WATCHED_MAX: usize = 16;
 /// Each full hundred of instances delays the next reading by this time.
 const REUSE_PER_HUNDRED: Duration = Duration::from_millis(10);
-/// The first version whose agents report their servers that ignore EOF.
-const EOF_SURVEY_SINCE: (u32, u32) = (0, 5);
 
 #[derive(Debug, Default)]
 pub(super) struct CheckTargets {
     pub(super) ports: BTreeSet<Port>,
     /// The `ports` at which an instance or its agent asks for checks of the handshake alone.
     pub(super) handshake_only: BTreeSet<Port>,
-    /// The agent is too old to ask for that.
-    pub(super) may_ignore_eof: bool,
     /// The `ports` that restart watchers try.
     pub(super) watched: BTreeSet<Port>,
     /// Whether `watched` omits any instance.
@@ -32,17 +27,14 @@ pub(super) struct CheckTargets {
 }
 
 impl CheckTargets {
-    pub(super) fn read(member: &MemberUpdate, catalog: &Catalog, config: &Config) -> Self {
+    pub(super) fn read(member: &MemberUpdate, catalog: &Catalog) -> Self {
         let (Some(owner), Some(node)) = (catalog.owner(member.key), catalog.node_record(member.key)) else {
             return Self::default();
         };
         let has_pods = owner.keys().any(
             |entry| matches!(entry, EntryKey::Check(id) if RegistrarKind::of_check_id(id.as_str()).is_some()),
         );
-        // Simulated agents all report the first version.
-        let may_ignore_eof = node.agent_version != config.agent_version()
-            && is_version_before(&node.agent_version, EOF_SURVEY_SINCE);
-        let mut targets = Self { may_ignore_eof, has_pods, ..Self::default() };
+        let mut targets = Self { has_pods, ..Self::default() };
         let mut contactable = ContactablePorts::default();
         for service in owner.entries().filter_map(record::unpack_service) {
             targets.instances += 1;
