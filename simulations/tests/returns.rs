@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Seven hosts with one instance each, which have all probed each other.
-fn calm(name: &str, seed: u64, config: &Config) -> (World, Vec<HostId>) {
+fn calm(name: &str, seed: u64) -> (World, Vec<HostId>) {
     let mut world = World::new(&format!("returns::{name}"), seed, Conditions::default());
-    let hosts = add(&mut world, cluster(7, config), 1);
+    let hosts = add(&mut world, cluster(7, &Config::default()), 1);
     world.settle(&hosts);
     world.run_for(secs(25) + ms(seed * 377 % 1_000));
     (world, hosts)
@@ -59,23 +59,15 @@ fn withdraw_behind_a_cut(mut world: World, hosts: &[HostId], lasts: Duration) {
 #[test]
 fn healed_host_brings_back_nothing_whether_it_was_silent_or_failed() {
     each_seed(12, |seed| {
-        let (world, hosts) = calm("healed_host", seed, &Config::default());
+        let (world, hosts) = calm("healed_host", seed);
         withdraw_behind_a_cut(world, &hosts, ms(seed % 12 * 500));
-    });
-}
-
-#[test]
-fn host_of_an_earlier_release_is_pulled_before_it_is_shown() {
-    each_seed(3, |seed| {
-        let (world, hosts) = calm("host_of_an_earlier", seed, &Config::default().with_relay(false));
-        withdraw_behind_a_cut(world, &hosts, secs(10));
     });
 }
 
 #[test]
 fn open_port_does_not_bring_back_what_a_crashed_agent_withdrew_behind_a_partition() {
     each_seed(10, |seed| {
-        let (mut world, hosts) = calm("open_port", seed, &Config::default());
+        let (mut world, hosts) = calm("open_port", seed);
         let (owner, (far, readers)) = (hosts[0], hosts.split_at(3));
         world.partition(&[far]);
         world.run_for(secs(10));
@@ -97,7 +89,7 @@ fn open_port_does_not_bring_back_what_a_crashed_agent_withdrew_behind_a_partitio
 #[test]
 fn port_that_one_side_of_a_partition_could_not_reach_is_in_use_after_the_heal() {
     each_seed(8, |seed| {
-        let (mut world, hosts) = calm("port_that_one_side", seed, &Config::default());
+        let (mut world, hosts) = calm("port_that_one_side", seed);
         let (owner, readers, far) = (hosts[0], &hosts[1..], &hosts[4..]);
         world.crash(owner);
         world.run_for(secs(6));
@@ -115,7 +107,7 @@ fn port_that_one_side_of_a_partition_could_not_reach_is_in_use_after_the_heal() 
 #[test]
 fn instance_at_an_open_port_has_no_gap_when_its_flapping_agent_returns() {
     each_seed(3, |seed| {
-        let (mut world, hosts) = calm("instance_at_an_open_port", seed, &Config::default());
+        let (mut world, hosts) = calm("instance_at_an_open_port", seed);
         let (owner, readers) = (hosts[0], &hosts[1..]);
         for _ in 0..3 {
             world.pause(owner);

@@ -79,7 +79,8 @@ impl TailCase {
 
     fn build(self, seed: u64, uses_tree: bool) -> (World, Vec<HostId>) {
         let mut world = World::new("tails::", seed, Conditions::with_loss(self.loss));
-        let mut specs = cluster(self.hosts, &Config::default().with_relay(uses_tree));
+        let config = if uses_tree { Config::default() } else { Config::default().without_trees() };
+        let mut specs = cluster(self.hosts, &config);
         if self.has_zones {
             for (number, spec) in specs.iter_mut().enumerate() {
                 spec.tags.insert("zone".to_owned(), format!("z{}", number % 3));

@@ -176,20 +176,20 @@ fn slow_network_without_zones_gets_each_change_twice() {
 fn agents_gossip_while_a_live_member_does_not_relay() {
     each_seed(2, |seed| {
         let (mut world, mut hosts) = calm("agents_gossip_while", seed, 40, 2, Conditions::default());
-        let config = Config::default().with_relay(false);
-        let old = world.add_host(NodeSpec {
+        let config = Config::default().without_trees();
+        let gossiper = world.add_host(NodeSpec {
             config,
             join: vec![Contact::Host(hosts[0])],
-            ..NodeSpec::named("old")
+            ..NodeSpec::named("gossiper")
         });
-        world.start(old);
+        world.start(gossiper);
         converge(&mut world, secs(2));
-        hosts.push(old);
+        hosts.push(gossiper);
         let before = frames_sent(&world, "branch");
         assert!(spread(&mut world, &hosts).1 <= ms(30));
         assert_eq!(frames_sent(&world, "branch"), before);
 
-        world.power_off(old);
+        world.power_off(gossiper);
         hosts.pop();
         converge(&mut world, secs(10));
         let [datagrams, _] = cost_of_a_change(&mut world, &hosts, traffic).map(|it| it / 40.0);

@@ -15,11 +15,9 @@ pub(super) struct AgentCallers {
 impl AgentCallers {
     pub(super) fn restore(config: &AgentConfig, node: &mut ReadyNode) -> Self {
         let file = config.data_dir().map(|directory| CallerFile::new(directory, config.node().as_str()));
-        let (agent, clock) = node.agent_mut();
-        // The node starts with the record of its last run, and releases without trees do not record.
-        let has_gap = !agent.config().is_relay();
+        let (_, clock) = node.agent_mut();
         let recorder = config.on_call().record_callers.then(|| {
-            let saved = file.as_ref().map(|file| file.load(has_gap, clock::unix_millis(), clock.now()));
+            let saved = file.as_ref().map(|file| file.load(clock::unix_millis(), clock.now()));
             CallerRecorder::new(
                 saved.unwrap_or_else(|| RestoredCallers::none(clock.now())),
                 node.view.clone(),

@@ -60,7 +60,6 @@ fn keyring(kept: &Keyring) {
 
 fn saved(local: &LocalState) -> Saved {
     let author = StateAuthor {
-        is_relay: false,
         boot_id: None,
         node: NodeName::new("fuzz").expect("is a name"),
         node_id: NodeId([0; 16]),

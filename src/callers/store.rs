@@ -85,8 +85,8 @@ impl CallerFile {
         }
     }
 
-    /// What was saved, if anything. `has_gap` says that an agent has run since without recording.
-    pub(crate) fn load(&self, has_gap: bool, unix_ms: u64, now: Instant) -> RestoredCallers {
+    /// What was saved, if anything.
+    pub(crate) fn load(&self, unix_ms: u64, now: Instant) -> RestoredCallers {
         for name in [FILE, STALE_FILE] {
             let path = self.directory.join(name);
             let (saved, is_copy) = match read(&path) {
@@ -107,7 +107,7 @@ impl CallerFile {
             let mut table = CallerTable::restore(&table, downtime, now);
             // Another node's file comes from a cloned disk, and a very old one from a wrong clock.
             let is_old = downtime > if is_final { REMEMBERED_FOR } else { CRASH_DOWNTIME_MAX };
-            if has_gap || is_copy || is_old || name == STALE_FILE || saved.node != self.node {
+            if is_copy || is_old || name == STALE_FILE || saved.node != self.node {
                 table.begin_anew(now);
             }
             return RestoredCallers { table, providers, last_leave };

@@ -37,28 +37,25 @@ fn content(table: &CallerTable) -> (u64, Vec<(String, u64)>) {
 fn saved_table_ages_with_the_downtime_and_admits_its_gaps() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("callers"), SAVED).unwrap();
-    let load = |node, has_gap, unix_ms| {
-        CallerFile::new(directory.path(), node).load(has_gap, unix_ms, Instant::START).table
-    };
+    let load = |node, unix_ms| CallerFile::new(directory.path(), node).load(unix_ms, Instant::START).table;
     let rows = |age_ms| vec![("wbe".to_owned(), age_ms + 5), ("web".to_owned(), age_ms)];
 
     let mut saved: Value = serde_json::from_str(SAVED).unwrap();
     saved["content"]["table"]["registered"][0]["is_open"] = false.into();
-    assert_eq!(json!(load("n1", false, SAVED_AT).snapshot(Instant::START)), saved["content"]["table"]);
-    assert_eq!(content(&load("n1", false, SAVED_AT + HOUR_MS)), (3 * HOUR_MS, rows(HOUR_MS)));
-    assert_eq!(content(&load("n1", false, 0)), (2 * HOUR_MS, rows(0)), "the clock was reset");
-    assert_eq!(content(&load("n1", false, 2 * SAVED_AT)), (0, vec![]));
-    assert_eq!(content(&load("n1", true, SAVED_AT)), (0, rows(0)), "an earlier release ran");
-    assert_eq!(content(&load("clone", false, SAVED_AT)), (0, rows(0)));
+    assert_eq!(json!(load("n1", SAVED_AT).snapshot(Instant::START)), saved["content"]["table"]);
+    assert_eq!(content(&load("n1", SAVED_AT + HOUR_MS)), (3 * HOUR_MS, rows(HOUR_MS)));
+    assert_eq!(content(&load("n1", 0)), (2 * HOUR_MS, rows(0)), "the clock was reset");
+    assert_eq!(content(&load("n1", 2 * SAVED_AT)), (0, vec![]));
+    assert_eq!(content(&load("clone", SAVED_AT)), (0, rows(0)));
 
     std::fs::write(
         directory.path().join("callers"),
         SAVED.replace(r#""is_final":true"#, r#""is_final":false"#),
     )
     .unwrap();
-    assert_eq!(content(&load("n1", false, SAVED_AT + 9)).0, 2 * HOUR_MS + 9, "a crash");
+    assert_eq!(content(&load("n1", SAVED_AT + 9)).0, 2 * HOUR_MS + 9, "a crash");
     assert_eq!(
-        content(&load("n1", false, SAVED_AT + HOUR_MS)),
+        content(&load("n1", SAVED_AT + HOUR_MS)),
         (0, rows(HOUR_MS)),
         "perhaps a snapshot of the disk"
     );
@@ -69,7 +66,7 @@ fn file_that_is_stale_copied_or_damaged_claims_no_coverage() {
     let directory = tempfile::tempdir().unwrap();
     let (file, path) = (CallerFile::new(directory.path(), "n1"), |name| directory.path().join(name));
     std::fs::write(path("callers"), SAVED).unwrap();
-    let load = || file.load(false, SAVED_AT, Instant::START).table;
+    let load = || file.load(SAVED_AT, Instant::START).table;
     let saved = CallerFileContent { table: load().snapshot(Instant::START), ..CallerFileContent::default() };
     std::os::unix::fs::symlink("/dev/full", path("callers.new")).unwrap();
     file.save(saved.clone(), SAVED_AT).unwrap_err();

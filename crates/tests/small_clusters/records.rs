@@ -155,9 +155,8 @@ fn upgraded_agent_names_its_version_without_a_pull() {
     assert_eq!(net.agent(2).stats().sync_records, before);
 }
 
-/// What release 3611a43 accepts from other agents. This is written independently of the code that writes
-/// records today.
-mod release_3611a43 {
+/// The records that every agent accepts from others. This is written independently of the code that writes records.
+mod acceptance {
     use super::*;
 
     type Extensions = BTreeMap<u16, Vec<u8>>;
@@ -196,21 +195,23 @@ mod release_3611a43 {
     }
 }
 
-/// An agent whose first record differs after an upgrade has its table pulled again, and agents of release 3611a43
-/// show only a part of it meanwhile.
+/// Without field 6, members that run 0.6.0 stop using trees. Without field 7, they do not wait for this node's return marks.
 #[test]
-fn first_node_record_after_an_upgrade_says_no_more_than_that_of_the_last_release() {
-    let config = Config::default().with_relay(false);
-    let agent = Agent::new(identity(1, 1_000), config, LocalState::default(), Vec::new(), 1, Instant::START);
-    let (_, _, entry) = agent.entry(key(1), &EntryKey::Node).expect("written at the start");
-    let Entry::Node(node) = entry else { panic!("{entry:?} is not the record of a node") };
-    assert_eq!((node.agent_version.as_str(), node.extensions), ("0.1.0", Extensions::new()));
+fn node_record_says_that_the_node_relays_and_marks_its_returns_whatever_version_it_names() {
+    // After an upgrade, the first record names the version of the last run.
+    for config in [Config::default(), Config::default().with_agent_version("0.2.0")] {
+        let agent =
+            Agent::new(identity(1, 1_000), config, LocalState::default(), Vec::new(), 1, Instant::START);
+        let (_, _, entry) = agent.entry(key(1), &EntryKey::Node).expect("written at the start");
+        let Entry::Node(node) = entry else { panic!("{entry:?} is not the record of a node") };
+        assert_eq!(node.extensions, Extensions::from([(6, Vec::new()), (7, Vec::new())]));
+    }
 }
 
 proptest! {
     #![proptest_config(shoal_testkit::cases(48))]
     #[test]
-    fn last_release_accepts_every_record_of_this_one(
+    fn other_agents_accept_every_record_of_this_one(
         id in "\\PC{1,64}",
         tags in prop::collection::vec("[ -~ä🦀]{0,50}", 0..800),
         meta in prop::collection::btree_map("[a-z]{1,128}", "[ -~ä🦀]{0,128}", 0..64),
@@ -232,7 +233,7 @@ proptest! {
         for entry in a.entry_keys(key(1)) {
             let (_, _, packed) = a.packed_entry(key(1), &entry).expect("listed");
             let body = record::body(packed).expect("it is live");
-            prop_assert!(release_3611a43::accepts(packed.kind(), packed.id(), &body), "{entry:?}");
+            prop_assert!(acceptance::accepts(packed.kind(), packed.id(), &body), "{entry:?}");
         }
     }
 }

@@ -25,8 +25,6 @@ pub(super) struct InitialState {
     pub(super) last_generation: Option<Generation>,
     /// The version in the node's first record. It is the last run's version, which other members know.
     version: String,
-    /// Whether that record says that the node relays along trees, for the same reason.
-    is_relay: bool,
     /// The view's index keeps rising across restarts: by the clock's microseconds, or by the saved limit if that is higher.
     pub(super) index_seed: u64,
     pub(super) local: LocalState,
@@ -117,8 +115,7 @@ impl InitialState {
         Self {
             identity,
             last_generation,
-            version: own.map_or(crate::VERSION, Saved::agent_version).to_owned(),
-            is_relay: own.is_none_or(Saved::is_relay),
+            version: own.and_then(Saved::agent_version).unwrap_or(crate::VERSION).to_owned(),
             index_seed: index_after(clock::unix_micros().max(reserve.index_limit())),
             local,
             address_book,
@@ -157,7 +154,6 @@ impl InitialState {
             node_id: self.identity.id,
             generation,
             version: self.version.clone(),
-            is_relay: self.is_relay,
             boot_id: edge::boot_id(),
         };
         let state = Saved::new(author, &self.local, self.address_book.clone(), clock.moment());
@@ -199,7 +195,6 @@ impl InitialState {
             .core
             .clone()
             .with_agent_version(&self.version)
-            .with_relay(self.is_relay)
             .with_join_program(!setup.join_programs.is_empty())
             .with_transient(setup.data_dir.is_none() && setup.addresses.bind.port() == 0);
         let parts = AgentParts {

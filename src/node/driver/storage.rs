@@ -6,7 +6,7 @@
 
 use super::changes;
 use super::requesters::Requesters;
-use crate::core::{Agent, NodeAmendment};
+use crate::core::Agent;
 use crate::model::remote_drains::{DrainLedger, DrainState, KEPT_MAX};
 use crate::model::{DiskFacts, Instant, KeyId, KeyMaterial};
 use crate::node::clock::Clock;
@@ -24,7 +24,7 @@ use std::time::Duration;
 
 /// When the node's record names the version that runs, after the start. Until then it repeats the version of the last
 /// run, so that the other members recognise the table that they already have. If the first record of a run differed, each
-/// member would pull the whole table again, and members of release 3611a43 would show only a part of it meanwhile.
+/// member would pull the whole table again.
 const VERSION_AFTER: Duration = Duration::from_secs(3);
 
 /// Changes that no longer wait for the disk.
@@ -76,13 +76,13 @@ impl StateKeeper {
 
     /// Plans to replace the version of the last run in the node's record.
     pub(super) fn schedule_version_update(&mut self, agent: &Agent, now: Instant) {
-        let is_outdated = agent.config().agent_version() != crate::VERSION || !agent.config().is_relay();
+        let is_outdated = agent.config().agent_version() != crate::VERSION;
         self.version_at = is_outdated.then(|| now + VERSION_AFTER);
     }
 
     pub(super) fn handle_timeout(&mut self, agent: &mut Agent, now: Instant) {
         if self.version_at.take_if(|at| *at <= now).is_some() {
-            agent.amend_node_record(NodeAmendment::Version(crate::VERSION), now);
+            agent.set_agent_version(crate::VERSION, now);
             self.save_now(now);
         }
     }

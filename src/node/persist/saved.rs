@@ -9,7 +9,6 @@ pub(super) use changes::StateDelta;
 pub(crate) use holders::SavedFactTable;
 
 use super::format;
-use crate::core::config::FIRST_VERSION;
 use crate::core::{Agent, local};
 use crate::edge;
 use crate::model::{
@@ -31,8 +30,6 @@ pub(crate) struct StateAuthor {
     pub(crate) node_id: NodeId,
     pub(crate) generation: Generation,
     pub(crate) version: String,
-    /// Whether the record says that the node relays along trees.
-    pub(crate) is_relay: bool,
     /// The boot of the host to which the results of checks belong.
     pub(crate) boot_id: Option<&'static str>,
 }
@@ -45,7 +42,6 @@ impl From<&Agent> for StateAuthor {
             node_id: identity.id,
             generation: identity.generation,
             version: agent.config().agent_version().to_owned(),
-            is_relay: agent.config().is_relay(),
             boot_id: edge::boot_id(),
         }
     }
@@ -135,20 +131,12 @@ impl Saved {
         }
     }
 
-    /// The version in the node's record.
-    pub(crate) fn agent_version(&self) -> &str {
-        self.services_from_files
-            .iter()
-            .find_map(|item| item.strip_prefix(VERSION_MARK))
-            .unwrap_or(FIRST_VERSION)
+    /// The version in the node's record. The states of 0.1.0 have none.
+    pub(crate) fn agent_version(&self) -> Option<&str> {
+        self.services_from_files.iter().find_map(|item| item.strip_prefix(VERSION_MARK))
     }
 
-    /// Whether the node's record says that it relays along trees.
-    pub(crate) fn is_relay(&self) -> bool {
-        self.services_from_files.iter().any(|item| item == RELAY_MARK)
-    }
-
-    /// Whether the host has booted since this state was written. Earlier releases save no boot ID, and an upgrade must not
+    /// Whether the host has booted since this state was written. States before 0.3.0 have no boot ID, and an upgrade must not
     /// withdraw anything. The ID is part of the state, so that no crash can separate it from the results.
     pub(crate) fn predates_boot(&self) -> bool {
         self.boot_id().zip(edge::boot_id()).is_some_and(|(saved, present)| saved != present)
@@ -276,18 +264,20 @@ fn around_entries<'a>(
     let limited =
         local.checks.values().map(|c| &c.definition).filter(|d| d.output_bytes_max != OUTPUT_BYTES_MAX);
     checks.extend(limited.map(|d| limit_of(&d.id, d.output_bytes_max)));
-    services.extend(run_items(&author.version, author.is_relay, author.boot_id));
+    services.extend(run_items(Some(&author.version), author.boot_id));
     ((author.generation, author.node_id), (address_book, author.node.to_string(), services, checks))
 }
 
-/// Marks items in the lists of ids that are no ids. Releases that do not know them skip them, because an id cannot
+/// Marks items in the lists of ids that are no ids. A reader skips those that it does not know, because an id cannot
 /// contain this character.
 const MARK: char = '\u{1}';
 const VERSION_MARK: &str = "\u{1}\u{1}";
+/// Only 0.6.0 reads this, after a rollback. Without it, its first record would say that it does not relay along trees, and its
+/// record of callers would begin anew.
 const RELAY_MARK: &str = "\u{1}\u{2}";
 const BOOT_MARK: &str = "\u{1}\u{3}";
 
-/// An instance that is suspended. Earlier releases register it again at their start.
+/// An instance that is suspended.
 fn suspended(id: &str) -> String {
     format!("{MARK}{id}")
 }
@@ -302,12 +292,11 @@ fn read_limit(text: &str) -> Option<(&str, usize)> {
     Some((id, bytes.parse().ok()?))
 }
 
-/// What the node's record says about the program, which the next run repeats at first, and the boot ID. Earlier releases
-/// do not save all of these.
-fn run_items(version: &str, is_relay: bool, boot_id: Option<&str>) -> Vec<String> {
+/// The version in the node's record, which the next run repeats at first, and the boot ID. Old states lack either.
+fn run_items(version: Option<&str>, boot_id: Option<&str>) -> Vec<String> {
+    let version = version.map(|version| format!("{VERSION_MARK}{version}"));
     let boot = boot_id.map(|id| format!("{BOOT_MARK}{id}"));
-    let version = (version != FIRST_VERSION).then(|| format!("{VERSION_MARK}{version}"));
-    version.into_iter().chain(is_relay.then(|| RELAY_MARK.to_owned())).chain(boot).collect()
+    version.into_iter().chain([RELAY_MARK.to_owned()]).chain(boot).collect()
 }
 
 fn save_service(s: &ServiceRecord) -> SavedService {

@@ -2,7 +2,6 @@ mod holders;
 mod journal;
 
 use super::*;
-use crate::core::config::FIRST_VERSION;
 use crate::model::{
     CheckDefinition, CheckId, CheckKind, CheckStatus, EntryKey, Generation, InstanceId, Instant,
     LocalCommand, LocalState, NodeId, NodeName, ServiceDefinition, ServiceName, ServiceRecord, TaggedAddress,
@@ -62,13 +61,12 @@ fn sample() -> LocalState {
 /// The second generation runs another version.
 fn author(generation: u64) -> StateAuthor {
     let node = NodeName::new("n1").expect("valid");
-    let version = if generation == 2 { "0.2.0+a" } else { FIRST_VERSION }.to_owned();
+    let version = if generation == 2 { "0.7.0+a" } else { "0.6.0" }.to_owned();
     StateAuthor {
         node,
         node_id: NodeId::from_random(7),
         generation: Generation(generation),
         version,
-        is_relay: false,
         boot_id: None,
     }
 }
@@ -452,21 +450,18 @@ fn origin_in_definition_files_survives_a_restart() {
 /// Other members know the node's record with this version.
 #[test]
 fn version_in_the_node_record_is_restored() {
-    assert_eq!(saved_with(1).agent_version(), FIRST_VERSION);
+    assert_eq!(saved_with(1).agent_version(), Some("0.6.0"));
     let saved = saved_with(2);
-    assert_eq!((saved.agent_version(), saved.restore(MOMENT)), ("0.2.0+a", sample()));
+    assert_eq!((saved.agent_version(), saved.restore(MOMENT)), (Some("0.7.0+a"), sample()));
 }
 
+/// After a rollback, 0.6.0 takes its first node record from these items.
 #[test]
-fn relay_flag_in_the_node_record_is_restored() {
-    for (generation, is_relay) in [(1, false), (1, true), (2, false), (2, true)] {
-        let saved = Saved::new(StateAuthor { is_relay, ..author(generation) }, &sample(), Vec::new(), MOMENT);
-        assert_eq!(
-            (saved.is_relay(), saved.agent_version()),
-            (is_relay, author(generation).version.as_str())
-        );
-        assert_eq!(saved.restore(MOMENT), sample());
-    }
+fn state_has_the_version_mark_and_the_relay_mark() {
+    let bytes = format::to_bytes(&saved_with(1)).expect("plain data");
+    // Each item follows its length.
+    let items = b"\x07\x01\x010.6.0\x02\x01\x02";
+    assert!(bytes.windows(items.len()).any(|window| window == items), "{bytes:?}");
 }
 
 #[test]

@@ -148,7 +148,7 @@ pub struct Config {
     on_agent_failure: OnAgentFailure,
     has_join_program: bool,
     is_transient: bool,
-    predates_trees: bool,
+    gossips_only: bool,
     protection: Arc<Protection>,
     /// `None` stands for [`FIRST_VERSION`].
     agent_version: Option<Arc<str>>,
@@ -220,7 +220,7 @@ impl Config {
             on_agent_failure: Default::default(),
             has_join_program: false,
             is_transient: false,
-            predates_trees: false,
+            gossips_only: false,
             protection: Arc::default(),
             agent_version: None,
         })
@@ -295,18 +295,16 @@ impl Config {
         self.agent_version.as_deref().unwrap_or(FIRST_VERSION)
     }
 
-    /// The same configuration for a node whose record says, or does not say, that it relays records along trees. After an
-    /// upgrade the record changes together with the version, in [`Agent::set_agent_version`](crate::core::Agent::set_agent_version).
+    /// The same configuration for a node that takes no part in trees, so that its whole cluster gossips. Simulations
+    /// compare trees with that.
     #[must_use]
-    #[doc(hidden)]
-    pub fn with_relay(self, is_relay: bool) -> Self {
-        Self { predates_trees: !is_relay, ..self }
+    pub fn without_trees(self) -> Self {
+        Self { gossips_only: true, ..self }
     }
 
     /// Whether the node's record says that it relays records along trees.
-    #[doc(hidden)]
-    pub const fn is_relay(&self) -> bool {
-        !self.predates_trees && self.spreads_along_trees()
+    pub(crate) const fn is_relay(&self) -> bool {
+        self.spreads_along_trees() && !self.gossips_only
     }
 
     /// The same configuration for an agent that encrypts its datagrams.
@@ -367,12 +365,6 @@ impl Config {
     pub(crate) fn direct_wait(&self, rtt: Option<Duration>) -> Duration {
         let timeout = self.probe_timeout;
         rtt.map_or(timeout, |rtt| (rtt * ROUND_TRIPS).clamp(timeout / 5, timeout))
-    }
-
-    /// Whether this node marks its returns in its table. Its first record after an upgrade repeats the record of the earlier
-    /// release, which does not promise that.
-    pub(crate) fn marks_returns(&self) -> bool {
-        self.is_relay() && !self.agent_version().starts_with("0.2.")
     }
 
     /// The worst local health score, or 0 if local health is not used.

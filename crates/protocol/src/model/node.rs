@@ -18,7 +18,7 @@ pub struct NodeRecord {
     pub agent_version: String,
     /// The node has announced that it leaves. Its other entries no longer count.
     pub left: bool,
-    /// Fields of newer versions, and fields of this version that older ones do not have.
+    /// Optional fields by number, including those of newer versions.
     pub extensions: Extensions,
 }
 
@@ -28,7 +28,7 @@ const KEYS_FIELD: u16 = 1;
 const SUSPICION_MIN_FIELD: u16 = 3;
 /// The extension field of a node that has a join program.
 const JOIN_PROGRAM_FIELD: u16 = 5;
-/// The extension field of a node that relays records along trees and reads packed frames.
+/// The extension field of a node that relays records along trees. One live member without it makes the whole cluster gossip.
 const RELAY_FIELD: u16 = 6;
 /// The extension field of a node that marks its returns in its table.
 const RETURN_MARKS_FIELD: u16 = 7;
@@ -100,12 +100,8 @@ impl NodeRecord {
         self.extensions.contains_key(&RELAY_FIELD)
     }
 
-    pub(crate) fn set_relay(&mut self, is_relay: bool) {
-        if is_relay {
-            self.extensions.insert(RELAY_FIELD, Vec::new());
-        } else {
-            self.extensions.remove(&RELAY_FIELD);
-        }
+    pub(crate) fn mark_relay(&mut self) {
+        self.extensions.insert(RELAY_FIELD, Vec::new());
     }
 
     /// The address of the node's metrics listener. An unspecified IP address stands for the node's own.

@@ -139,7 +139,7 @@ impl Saved {
     }
 
     fn take_entries(&mut self) -> Entries {
-        let version = run_items(self.agent_version(), self.is_relay(), self.boot_id());
+        let version = run_items(self.agent_version(), self.boot_id());
         let mut services_from_files: BTreeSet<String> =
             std::mem::take(&mut self.services_from_files).into_iter().collect();
         let (mut checks_from_files, mut limits) = (BTreeSet::new(), BTreeMap::new());

@@ -49,6 +49,8 @@ additions! {
     damps_members,
     /// A member that comes back is shown once its table is up to date.
     ties_returns_to_tables,
+    /// A node marks each of its own returns in its table.
+    marks_returns,
     /// A restart is announced again when the state of its member changes.
     spreads_restarts,
     /// The ports of a member whose agent does not answer can be checked.

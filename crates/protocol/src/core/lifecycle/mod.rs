@@ -126,7 +126,9 @@ fn own_record(keys: &Keys, cx: &Cx) -> NodeRecord {
     if let Some(addr) = cx.own.metrics_addr() {
         node.set_metrics_addr(addr);
     }
-    node.set_relay(cx.config.is_relay());
+    if cx.config.is_relay() {
+        node.mark_relay();
+    }
     if cx.config.marks_returns() {
         node.promise_return_marks();
     }
@@ -199,10 +201,8 @@ impl Lifecycle {
     }
 
     pub(crate) fn set_agent_version(&mut self, version: &str, lower: &mut LowerParts<'_>, cx: &mut Cx) {
-        let config = cx.config.clone().with_agent_version(version).with_relay(true);
-        let changes = (cx.config.agent_version(), cx.config.is_relay()) != (version, config.is_relay());
-        if cx.own.serves_host() && changes {
-            cx.config = config;
+        if cx.own.serves_host() && cx.config.agent_version() != version {
+            cx.config = cx.config.clone().with_agent_version(version);
             self.announce_record(lower, cx);
         }
     }
