@@ -197,8 +197,7 @@ fn other_nodes_learn_the_new_reason_of_a_failing_check_within_a_minute() {
     assert_eq!(seen(&net, 3, "disk"), passing, "the output of a passing check is not sent");
 }
 
-/// A table that changes in the first moments is pulled again, and members of release 3611a43 show only a part of it
-/// meanwhile.
+/// A table that changes in the first moments is pulled again by every member.
 #[test]
 fn first_output_of_a_check_waits_after_a_restart() {
     let mut net = Net::of(2);

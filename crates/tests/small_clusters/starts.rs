@@ -45,11 +45,11 @@ fn replacement_can_be_called_off_only_before_its_deadline() {
 }
 
 #[test]
-fn leaked_key_that_an_earlier_release_installs_again_is_removed_everywhere() {
+fn leaked_key_that_a_peer_installs_again_is_removed_everywhere() {
     let [old, new] = [1, 2].map(|byte| KeyMaterial::from_bytes([byte; 32]));
     let mut ours =
         Keyring::replacing(std::slice::from_ref(&old), std::slice::from_ref(&new), 5_000).expect("has one");
-    // What such a release sends after `keyring install` and `keyring use`.
+    // What a peer that ignores leaks sends after `keyring install` and `keyring use`.
     let mut shared = ours.to_shared();
     for entry in shared.keys.iter_mut().filter(|entry| entry.material.is_none()) {
         (entry.material, entry.stamp.counter, entry.stamp.node) = (Some(old.clone()), 5_001, key(1));
@@ -58,7 +58,7 @@ fn leaked_key_that_an_earlier_release_installs_again_is_removed_everywhere() {
     let mut theirs = Keyring::from_shared(&shared).expect("is valid");
     assert!(ours.merge(&theirs) && theirs.merge(&ours));
     assert_eq!((ours.ids(), &theirs), (vec![new.id()], &ours));
-    // The earlier release goes by the counters alone.
+    // Such a peer goes by the counters alone.
     let sent = ours.to_shared();
     assert!(
         sent.primary_stamp.counter > 5_001
@@ -74,7 +74,7 @@ fn absurd_generation_does_not_block_a_name() {
         let pass = |net: &mut Net, seconds| {
             for _ in 0..seconds {
                 let (now, unix_ms) = (net.now, EPOCH_MS + net.now.as_nanos() / 1_000_000);
-                // The third agent stands for one of an earlier release while its generation is absurd.
+                // The third agent does not know the time, and so has no limit, while its generation is absurd.
                 let is_careful = |it: &&mut Agent| it.identity().generation.0 != absurd;
                 net.agents
                     .values_mut()

@@ -4,8 +4,7 @@
 //! live members show what the ledger has, the agent publishes a copy. It withdraws that once two with lower keys show the same.
 //!
 //! The two lowest keys publish at once, and the others wait a second longer for each doubling of their rank. Random delays would
-//! pick arbitrary carriers, and many more of them in a large cluster. Ranks still make progress if the first members are frozen,
-//! or too old to take part.
+//! pick arbitrary carriers, and many more of them in a large cluster. Ranks still make progress if the first members are frozen.
 //!
 //! After a switch of keys, a host cannot tell whether it has returned to its cluster or moved to another of the same name. So it
 //! *brings* only the drains of itself, and publishes none of them. It obeys them until it has its new peers' catalog, which has them
@@ -56,7 +55,7 @@ impl DrainCarrier {
         &self.unshared
     }
 
-    /// Adds what an earlier run knew. The saved catalog has more than the ledger if that run was of an older version.
+    /// Adds what an earlier run knew. The saved catalog can have more than the ledger, because the two are separate files.
     pub(crate) fn restore(&mut self, saved: &DrainLedger, catalog: &Catalog, cx: &Cx) {
         saved.states().for_each(|(id, state)| self.merge(id, state));
         self.brought.extend(saved.active().map(|(id, _)| id).filter(|id| saved.is_brought(*id)));

@@ -1,4 +1,4 @@
-//! The region and zone that a registration names. An extension field holds them, which older agents relay unread.
+//! The region and zone that a registration names. An extension field holds them.
 
 use super::{Extensions, NodeRecord, PackedService, ServiceRecord};
 

@@ -1,4 +1,4 @@
-//! Parts of messages that commands recognise. Older agents and Consul send no error codes, so these must never change.
+//! Parts of messages that commands recognise. Neither agents nor Consul send error codes, so these must never change.
 
 /// Begins the output of a check whose heartbeats have stopped.
 pub const TTL_EXPIRED: &str = "TTL expired";

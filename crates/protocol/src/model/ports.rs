@@ -1,7 +1,6 @@
 //! Services with several named ports.
 //!
-//! [`ServiceRecord::port`] holds the default port, which is all that older agents and clients know. An
-//! extension field holds all named ports. Older agents relay it without reading it.
+//! [`ServiceRecord::port`] holds the default port, for the clients that know only one. An extension field holds all named ports.
 
 use super::{Extensions, Port, ServiceRecord};
 

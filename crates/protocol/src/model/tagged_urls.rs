@@ -1,7 +1,7 @@
 //! Tagged addresses that are URLs, such as Kratos' `grpc://10.0.0.1:9000?isSecure=false`.
 //!
-//! Older agents hide an instance whose [`ServiceRecord::tagged_addresses`] hold anything but hosts. So the URLs are in an
-//! extension field, which they relay without reading it.
+//! Agents hide an instance whose [`ServiceRecord::tagged_addresses`] hold anything but hosts. So the URLs are in an
+//! extension field.
 
 use super::{Extensions, Port, ServiceRecord, TaggedAddress, is_line};
 use std::collections::BTreeMap;

@@ -23,7 +23,7 @@ pub struct UserEventId(pub [u8; 16]);
 
 impl UserEventId {
     /// The run of the sender and the number of the event in it, if the id has them: bytes 4 to 11 and 12 to 15. The
-    /// first four bytes are their checksum. Ids of earlier releases are random.
+    /// first four bytes are their checksum. Other ids are random.
     #[doc(hidden)]
     pub fn sequence(self) -> Option<(u64, u32)> {
         let bits = u128::from_be_bytes(self.0);

@@ -3,7 +3,7 @@
 //! Agents refuse entries of more than `max_record_bytes`, but they relay entries of unknown kinds. So the
 //! owner writes a large service as a record that fits, which every agent can show, and as *parts*. Parts are
 //! entries of kind 3. They contain the tags, tagged addresses and metadata that do not fit into the record.
-//! Agents that know parts join the service again. Older agents show the service without that content.
+//! Readers join the service again.
 //!
 //! The id of a part contains a hash of all parts, so the parts of a changed service have other ids. A reader
 //! that has entries of two versions of the service never mixes them.

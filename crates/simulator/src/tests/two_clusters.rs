@@ -310,7 +310,7 @@ impl TwoClusters {
             }
             1 | 2 => {
                 host.disk = backup;
-                // Release 0663c49 did not save the name.
+                // Old data directories do not have the name.
                 host.disk.membership.cluster.take_if(|_| cluster == 0);
                 (if step == 1 { "is cloned from another host" } else { "is restored" }, true)
             }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// The number of exported services, encoded after a [`LinkState`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ExportCount {
-    /// A speaker on the way is older than 0.4.0, or has had no contact.
+    /// A speaker on the way has had no contact.
     #[default]
     Unknown,
     Pending,
@@ -28,8 +28,8 @@ impl ExportCount {
         }
     }
 
-    /// Combines the counts of several speakers. `Unknown` beats `Pending`, because an older release may be the
-    /// exporter.
+    /// Combines the counts of several speakers. `Unknown` beats `Pending`, because no count
+    /// may ever follow.
     pub(super) fn of_all<'a>(bodies: impl Iterator<Item = &'a [u8]>) -> Self {
         let counts: Vec<Self> = bodies.map(Self::of).collect();
         // A failed writer's count stays, and may be higher than what is left.
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn count_follows_the_state_and_an_older_speaker_brings_back_the_older_rule() {
+    fn count_follows_the_state_and_a_speaker_without_one_makes_it_unknown() {
         let state = LinkState {
             is_heard: true,
             silent_ms: 0,

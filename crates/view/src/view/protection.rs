@@ -12,7 +12,7 @@ pub type ProtectedEntries = OrdMap<(NodeKey, EntryKey), Arc<ProtectedEntry>>;
 /// Why an entry may not be shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProtectionFault {
-    /// Its owner has no key or no rule, or is too old.
+    /// Its owner has no key or no rule.
     Unsigned,
     /// The rule does not list the key that it names.
     UnlistedKey,

@@ -1,7 +1,7 @@
 //! The types of the file `holders`: the definitions, holders and operators' decisions from which held instances are derived.
 //!
-//! The state file has only the derived instances, in a format that earlier releases read. Those releases neither read
-//! nor update this file, so it names the runs of the agent whose state it belongs to. Its payload is JSON, so that later
+//! The state file has only the derived instances, so the two can disagree, for example after `state` was restored from a
+//! backup. This file therefore names the runs of the agent whose state it belongs to. Its payload is JSON, so that later
 //! versions can add fields. It has no deadlines of heartbeats, because those write nothing.
 
 use super::{SavedCheck, SavedService, restore_check, restore_service, save_check, save_service};
@@ -90,7 +90,7 @@ impl SavedFactTable {
         for saved in &self.fact_table {
             match restore_facts(saved, (!has_rebooted).then_some(now)) {
                 Ok(facts) if !is_stale => fact_table.set(&saved.id, Some(facts)),
-                // An earlier release has run since. Its state is right about every instance that it has.
+                // The file is stale. The state is right about every instance that it has.
                 Ok(InstanceFacts { maintenance: maintenance @ Some(_), last, .. })
                     if !state.services.contains_key(&saved.id) =>
                 {

@@ -133,7 +133,7 @@ fn journal_beside_another_state_file_is_ignored() {
     }
     let journal = std::fs::read(dir.path().join(JOURNAL)).expect("is there");
     drop(store);
-    // As the last release does, which knows no journal.
+    // The state file is replaced without regard to the journal.
     let data = DataDir::open(dir.path()).expect("opens");
     let other = saved(&content(&state_of(1), 9));
     data.save(&other).expect("saves");

@@ -1,6 +1,6 @@
 //! Looks for a member that uses the keys of the key file, while the agent runs with an unrelated saved keyring.
 //!
-//! It sends join requests sealed with those keys, which every release responds to, and which contain no key. Another
+//! It sends join requests sealed with those keys, which every member responds to, and which contain no key. Another
 //! waiting agent sends such requests too, but never responds to one. So anything else that arrives under these keys comes
 //! from a member that really uses them.
 //!

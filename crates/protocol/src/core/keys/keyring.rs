@@ -18,7 +18,7 @@
 //!   replacement is, and the agent can refuse a step that would cut a member off.
 //! - A removal with the stamp of a file means that the key has *leaked*, and its counter is the deadline of the
 //!   replacement. An agent that merges a keyring in which such a key is back removes it again with a higher counter, so
-//!   earlier releases follow.
+//!   that the removal also wins where only the counters are compared.
 //! - An agent answers a peer with the key that the peer used, which may have no other. Join requests to an
 //!   address that does not answer try all keys in turn.
 

@@ -47,7 +47,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How long an agent that ends for a restart waits for confirmations. Agents of earlier versions send none.
+/// How long an agent that ends for a restart waits for confirmations. They can get lost, or the members can be down.
 const ANNOUNCE_MAX: Duration = Duration::from_millis(300);
 
 /// What an agent that ends tells the members.

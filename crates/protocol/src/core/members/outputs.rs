@@ -229,7 +229,7 @@ impl MemberList {
         is_new
     }
 
-    /// Tells a member that a notice about it holds. It may have missed the notice, and agents of earlier releases skip it.
+    /// Tells a member that a notice about it holds. It may have missed the notice.
     pub(super) fn ask_to_refute_silence(&self, key: NodeKey, cx: &mut Cx) {
         let peers = self.peers();
         if peers.get(key).is_some_and(|peer| self.notices.is_silent(key, peer))

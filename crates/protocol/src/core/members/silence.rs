@@ -5,7 +5,7 @@
 //!
 //! There is evidence before the suspicion. Half way through a probe its helpers send nacks. The member has then answered
 //! none of three or four hosts, and the nacks show that the prober's own link works. The prober spreads that as a
-//! [`SilenceNotice`]. An early accusation would also start the suspicion timeout, at agents of all releases.
+//! [`SilenceNotice`]. An early accusation would also start the suspicion timeout.
 //!
 //! A notice ends with the member's next incarnation. If no suspicion follows, it expires.
 

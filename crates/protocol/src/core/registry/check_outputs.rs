@@ -7,7 +7,7 @@
 //! failure the changes of status come first. Outputs of passing checks are not sent.
 //!
 //! The first output of a check that was registered as critical is sent at once, but not after a restart. Then the table
-//! stays as it was, and nobody has to pull it; members of release 3611a43 show only a part of it while they do.
+//! stays as it was, and nobody has to pull it.
 
 use crate::model::{CheckId, Instant, LocalCheck};
 use rand::RngExt as _;

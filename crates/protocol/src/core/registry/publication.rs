@@ -90,8 +90,8 @@ impl LocalRegistry {
         }
     }
 
-    /// Publishes this host's remote drains as maintenance checks, for agents that are too old to derive them. These checks are no
-    /// registrations, so they are never saved, and no local command removes them.
+    /// Publishes this host's remote drains as maintenance checks, for readers that have not received the drain itself. These
+    /// checks are no registrations, so they are never saved, and no local command removes them.
     pub(crate) fn follow_drains(&mut self, drains: &DrainLedger, table: &mut OwnTable<'_>, cx: &mut Cx) {
         let before = std::mem::replace(&mut self.drains, drains.clone());
         let is_affected =

@@ -55,7 +55,7 @@ pub struct SavedMember {
     pub(super) rtt: Option<Duration>,
     /// Milliseconds until it counts as failed, or below zero since it does. `None` if that depends on the agent's last contact.
     pub(super) fails_in_ms: Option<i64>,
-    /// Saved in records of its own, because the layout of this record is released.
+    /// Saved in records of its own, because a new field would make existing files unreadable.
     #[serde(skip)]
     pub(super) ports: SavedPorts,
 }

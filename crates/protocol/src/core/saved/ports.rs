@@ -1,7 +1,7 @@
 //! Saves what port checks have found, beyond a member's open ports.
 //!
-//! Version 0.4.0 discards a file with an unknown record, so a rollback would lose its proofs of addresses. Each fact is therefore a
-//! *note*: the deletion of a port report whose ID no real report has. That version replays it without effect.
+//! Each fact is a *note*: the deletion of a port report whose ID no real report has. A new kind of record would be plainer, but a
+//! reader discards a file with an unknown record, so a rollback would lose the saved catalog.
 
 use crate::model::{PackedEntry, PortTrouble, PortTroubles};
 use crate::wire::port_report::PORT_REPORT_KIND;

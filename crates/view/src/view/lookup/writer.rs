@@ -2,8 +2,8 @@
 //!
 //! The step comes before all others, because neither a tag nor a filter may choose between two writers. It excludes an instance by
 //! giving it a critical check, a *veto*, which each agent derives like `serfHealth` and never gossips. Many readers select healthy
-//! instances by their checks themselves: released client libraries, proxies that use Consul's API, and older agents in linked
-//! clusters. A check is the only thing that all of them respect.
+//! instances by their checks themselves: client libraries, and proxies that use Consul's API.
+//! A check is the only thing that all of them respect.
 //!
 //! Nothing is elected or fenced. An old primary that passes alone is the writer, and so is one on each side of a partition.
 

@@ -4,7 +4,7 @@
 //! So a member marks each return in its own table ([`crate::wire::return_mark`]). Until this agent's copy is settled up to
 //! that mark, readers see the member as they did just before: failed, left or silent.
 //!
-//! After a failure readers wait without a time limit, unless the member's release writes no marks. After mere silence they
+//! After a failure readers wait without a time limit, unless the member's record does not promise marks. After mere silence they
 //! wait for a limited time, because a member does not mark its refutations under heavy loss.
 //!
 //! A member that is live again in the epoch of its verdict has not said so itself. A restarted or displaced agent has then only
@@ -232,12 +232,12 @@ fn lacks_return(key: NodeKey, facts: &ReturnFacts<'_>) -> bool {
 }
 
 /// The mark that ends an absence, and whether the member is certain to have written it. The start of a generation counts
-/// as a mark, in all releases.
+/// as a mark, for every member.
 fn awaited_mark(key: NodeKey, before: Presence, facts: &ReturnFacts<'_>) -> (ReturnMark, bool) {
     let MemberUpdate { epoch, incarnation, .. } = facts.known;
     let first = Epoch::first_of(epoch.generation());
     let record = facts.catalog.packed(key, &EntryKey::Node);
-    // The record of an earlier generation may come from another release.
+    // The record of an earlier generation says nothing about this run.
     let record = record.filter(|(generation, ..)| *generation >= epoch.generation());
     let writes_marks =
         record.and_then(|(.., entry)| record::unpack_node(entry)).map(|node| node.marks_returns());

@@ -499,8 +499,7 @@ impl Owner {
         self.withheld.settle(version, self.complete_to, &self.table)
     }
 
-    /// Whether a peer that is complete up to `version` may still be pulling this generation itself. Earlier releases serve
-    /// such a table.
+    /// Whether a peer that is complete up to `version` may still be pulling this generation itself.
     fn may_be_half_pulled_at(&self, version: Version) -> bool {
         let shows_previous = !self.withheld.has_settled() && self.withheld.replaced().next().is_some();
         shows_previous && self.newest() > version

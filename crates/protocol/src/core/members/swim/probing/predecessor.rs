@@ -5,7 +5,7 @@
 //! always. While the pings arrive, this costs no datagram.
 //!
 //! A ping is only expected from a member that has pinged at this pace before. A member with a longer
-//! `probe_interval` does not. Agents of earlier releases ping every two intervals.
+//! `probe_interval` does not.
 
 use crate::core::config::Config;
 use crate::core::members::swim::Swim;

@@ -154,10 +154,10 @@ proptest! {
     }
 }
 
-/// Releases write an instance before its check. When it is sent with the present state of the table, as to a node
+/// An owner may write an instance before its check. When it is sent with the present state of the table, as to a node
 /// that lacks it, the reader knows that more is to come.
 #[test]
-fn instance_of_an_earlier_release_waits_for_what_its_owner_had_written() {
+fn instance_that_precedes_its_check_waits_for_what_its_owner_had_written() {
     let (own, _) = written([service(0), check(0), service(1)]);
     let mut reader = Catalog::new(Config::default());
     let mut receive = |key: &EntryKey| {
