@@ -55,7 +55,6 @@ impl Journal {
     }
 
     /// Frees the memory of the entries.
-    #[doc(hidden)]
     pub fn discard_lines(&mut self) {
         *self = Self::default();
     }

@@ -5,6 +5,9 @@
 //! host gives an agent: time, sockets, a disk, an operator. It never reads a clock, a file or the system's
 //! randomness, so the same seed always gives the same run, bit for bit. [`World::trace_hash`] proves it.
 //!
+//! This crate is internal to Shoal and has no stable API. Only the calls that this page names keep working in later
+//! versions. Scenario files and `shoal simulate` are the stable way to run it.
+//!
 //! ```text
 //!   scenario, swarm      nodes, timeline and expectations; swarm draws them from a seed
 //!        |
@@ -77,12 +80,9 @@ pub use node::{Contact, NodeSpec};
 pub use oracle::{Departure, DepartureKind, Difference, Distribution, FalseFailure, Metrics, Tally, Verdict};
 pub use scenario::{Expectation, Figure, Load, LoadKind, Report, Scenario, Unit, Violation};
 pub use swarm::swarm;
-pub use world::{Action, HostileKind, Sample, Spread, World};
-#[doc(hidden)]
-pub use world::{remote_drains, surveys};
+pub use world::{Action, HostileKind, Sample, Spread, World, remote_drains, surveys};
 
 /// The network and the rules of the judge, for Shoal's own tests of whole agents.
-#[doc(hidden)]
 pub mod parts {
     pub use crate::judge::{NetworkSample, NodeKnowledge, RecentFaults, TrueHistory, judge_preference};
     pub use crate::network::{Passage, SimNetwork};

@@ -224,7 +224,6 @@ fn at<T: Copy + Default>(table: &[T], host: HostId) -> T {
 
 /// What happens to one datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Passage {
     /// Travel time of the first copy; `None` if the datagram is lost.
     pub first: Option<Duration>,
@@ -233,7 +232,6 @@ pub struct Passage {
 }
 
 /// The network of one world.
-#[doc(hidden)]
 pub struct SimNetwork {
     conditions: Conditions,
     /// When each host's outgoing line becomes free.
@@ -250,6 +248,7 @@ pub struct SimNetwork {
 }
 
 impl SimNetwork {
+    /// A network without impairments. `seed` determines all losses, delays and duplicates.
     pub fn new(seed: u64, conditions: Conditions) -> Self {
         Self {
             conditions,
@@ -264,6 +263,7 @@ impl SimNetwork {
         }
     }
 
+    /// The conditions that apply to every link.
     pub const fn conditions(&self) -> &Conditions {
         &self.conditions
     }
@@ -289,6 +289,7 @@ impl SimNetwork {
         routes.rfind(|(receivers, _)| at(receivers, to)).map_or(self.conditions.latency, |route| route.1)
     }
 
+    /// Impairs these links until the returned ID is passed to [`Self::lift`].
     pub fn impair(&mut self, links: &Links, impairment: Impairment) -> ImpairmentId {
         self.issued += 1;
         let id = ImpairmentId(self.issued);
@@ -296,6 +297,7 @@ impl SimNetwork {
         id
     }
 
+    /// Ends an impairment. Does nothing if it has ended already.
     pub fn lift(&mut self, id: ImpairmentId) {
         self.active.retain(|a| a.id != id);
     }
@@ -352,7 +354,6 @@ impl SimNetwork {
     }
 
     /// Like [`Self::connect`], for a round trip on an open connection, where Linux retransmits after 200 ms.
-    #[doc(hidden)]
     pub fn round_trip(
         &self,
         from: HostId,

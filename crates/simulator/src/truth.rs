@@ -26,16 +26,17 @@ const TRUSTED_AFTER: Duration = Duration::from_secs(1);
 
 /// What callers ask for, and where they are sent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub struct ServedAddress {
+    /// The cluster that has the instance.
     pub cluster: String,
+    /// The name of the service.
     pub service: String,
+    /// The instance's address and port.
     pub addr: SocketAddr,
 }
 
 /// Why callers must not be sent to an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum GoneReason {
     /// It was drained or deregistered, its node has left, or its owner knows that a check is critical.
     Withdrawn,
@@ -64,7 +65,6 @@ impl GoneReason {
 
 /// Why agents may hide a serving instance while others pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum DoubtReason {
     /// A check keeps changing. Only its owner knows the real status.
     Flaps,
@@ -74,12 +74,13 @@ pub enum DoubtReason {
 
 /// How an instance stands at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum TrueStanding {
     /// Its program answers, and all its checks pass.
     Serves {
+        /// Why agents may exclude it all the same.
         doubt: Option<DoubtReason>,
     },
+    /// Callers must not be sent to it.
     Gone(GoneReason),
 }
 
@@ -99,14 +100,18 @@ impl fmt::Display for TrueStanding {
 
 /// An instance that is defined on a host.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct DefinedInstance {
+    /// Its service and address.
     pub place: ServedAddress,
+    /// The host that it is defined on.
     pub host: HostId,
+    /// The node of that host.
     pub node: NodeKey,
+    /// Its instance ID.
     pub id: String,
     /// Its port accepts connections.
     pub listens: bool,
+    /// Whether it serves.
     pub standing: TrueStanding,
     /// It has checks besides those of maintenance.
     pub is_checked: bool,
@@ -164,7 +169,6 @@ impl Fact {
 
 /// Everything that is true, with the past that matters.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct TrueInstances {
     /// By the host that defined it.
     facts: BTreeMap<ServedAddress, BTreeMap<HostId, Fact>>,

@@ -16,7 +16,6 @@ use std::time::Duration;
 
 /// What releases 3611a43 and 0663c49 both state as their version. It stands for agents without one, too: the simulator's,
 /// for example, whose datagrams must not depend on the build.
-#[doc(hidden)]
 pub const FIRST_VERSION: &str = "0.1.0";
 
 /// Why a configuration was refused: the key, the value, and what was expected.
@@ -33,7 +32,6 @@ pub struct ConfigError {
 
 impl ConfigError {
     /// The other setting that limits this one, if any.
-    #[doc(hidden)]
     pub fn limiting_key(&self) -> Option<&'static str> {
         match self.key {
             "probe_timeout" => Some("probe_interval"),
@@ -139,7 +137,7 @@ pub enum Membership {
     Shoal,
 }
 
-/// Validated timings and limits.
+/// Validated timings and limits. Only [`Config::default`] is stable: the other methods can change in any version.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Config {
     settings: Settings,
@@ -245,14 +243,12 @@ impl Config {
     }
 
     /// Sets the rules and keys for protected services.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_protection(self, protection: Arc<Protection>) -> Self {
         Self { protection, ..self }
     }
 
     /// The rules and keys for protected services.
-    #[doc(hidden)]
     pub const fn protection(&self) -> &Arc<Protection> {
         &self.protection
     }
@@ -260,14 +256,12 @@ impl Config {
     /// The same configuration for a node that has a join program; see
     /// [`Agent::poll_join_program`](crate::core::Agent::poll_join_program).
     #[must_use]
-    #[doc(hidden)]
     pub fn with_join_program(self, has_join_program: bool) -> Self {
         Self { has_join_program, ..self }
     }
 
     /// The same configuration for a node that cannot come back as it is, so that nobody waits for it after a restart.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_transient(self, is_transient: bool) -> Self {
         Self { is_transient, ..self }
     }
@@ -277,20 +271,17 @@ impl Config {
     }
 
     /// Whether the node has a join program.
-    #[doc(hidden)]
     pub const fn has_join_program(&self) -> bool {
         self.has_join_program
     }
 
     /// The same configuration with another version in the node's record.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_agent_version(self, version: &str) -> Self {
         Self { agent_version: Some(Arc::from(version)), ..self }
     }
 
     /// The version in the node's record.
-    #[doc(hidden)]
     pub fn agent_version(&self) -> &str {
         self.agent_version.as_deref().unwrap_or(FIRST_VERSION)
     }

@@ -28,7 +28,6 @@
 
 mod agent;
 mod bucket;
-#[doc(hidden)]
 pub mod callers;
 pub mod config;
 mod context;
@@ -37,7 +36,6 @@ mod deadline;
 pub mod diagnostics;
 mod dissemination;
 pub mod event;
-#[doc(hidden)]
 pub mod inspection;
 mod keys;
 mod lifecycle;
@@ -45,15 +43,12 @@ pub mod local;
 mod members;
 mod outbox;
 mod pace;
-#[doc(hidden)]
 pub mod referral;
 mod registry;
 mod remote_drains;
 mod replica;
-#[doc(hidden)]
 pub mod saved;
 mod signal;
-#[doc(hidden)]
 pub mod start;
 pub mod stats;
 #[cfg(test)]
@@ -61,26 +56,19 @@ mod testing;
 mod transport;
 mod user_events;
 
-pub use agent::Agent;
-#[doc(hidden)]
-pub use agent::KeySwitch;
+pub use agent::{Agent, KeySwitch};
 pub use config::{Config, ConfigError, Effective, Membership, SettingValue, Settings};
 pub use event::Event;
 pub use keys::keyring::Keyring;
 pub use keys::sealing::MissingKey;
 pub use keys::transition::FormerEnvelope;
-pub use lifecycle::Identity;
-#[doc(hidden)]
-pub use lifecycle::SearchInput;
+pub use lifecycle::{Identity, SearchInput};
 pub use members::ForceLeaveError;
 pub use members::availability::PortCheck;
 pub use members::swim::{StockFoca, StockId};
 pub use outbox::datagrams::Outgoing;
-#[doc(hidden)]
 pub use registry::AgentTrouble;
-pub use replica::Knowledge;
-#[doc(hidden)]
-pub use replica::TablePool;
 pub use replica::catalog::ServiceState;
+pub use replica::{Knowledge, TablePool};
 pub use stats::{AGE_BOUNDS_US, Ages, Stats};
 pub use transport::unknown_senders::UnknownSender;

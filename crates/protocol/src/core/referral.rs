@@ -17,7 +17,7 @@ const MEMBERS_MAX: usize = 3;
 /// Rate limit of answers.
 const ANSWERS: Rate = Rate { at_once: 50.0, per_s: 20.0 };
 
-#[doc(hidden)]
+/// Answers the join requests of one link, at a limited rate.
 pub struct Referrer {
     cluster: ClusterHash,
     sealing: Option<Sealing>,
@@ -27,7 +27,6 @@ pub struct Referrer {
 
 impl Referrer {
     /// Answers for `cluster`. Without keys its datagrams are not sealed. `nonces` are 32 unpredictable bytes.
-    #[doc(hidden)]
     pub fn new(
         cluster: &str,
         keys: &[KeyMaterial],
@@ -42,7 +41,6 @@ impl Referrer {
 
     /// The answer to a datagram from `from`, if it is a join request. `members` are those that can admit the
     /// sender.
-    #[doc(hidden)]
     pub fn answer(
         &mut self,
         from: SocketAddr,

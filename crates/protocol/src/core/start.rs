@@ -232,7 +232,6 @@ impl StartDecision {
     }
 
     /// The former name, if that differs, and the former keyring of a migration that is still open.
-    #[doc(hidden)]
     pub fn former(&self) -> Option<(Option<&str>, Option<&Keyring>)> {
         self.open.as_ref().map(|(former, ring)| (former.cluster.as_deref(), ring.as_ref()))
     }

@@ -23,7 +23,7 @@ pub struct Ages {
 }
 
 impl Ages {
-    #[doc(hidden)]
+    /// Counts one age.
     pub fn add(&mut self, age: Duration) {
         let us = u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
         if let Some(count) = self.counts.get_mut(AGE_BOUNDS_US.partition_point(|bound| *bound < us)) {

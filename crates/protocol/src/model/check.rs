@@ -50,7 +50,6 @@ impl CheckRecord {
 
     /// Sets the time after which the check, if it stays critical, makes its agent remove the instance. Other agents need it to
     /// tell such a removal from a deregistration.
-    #[doc(hidden)]
     pub fn set_removal_delay(&mut self, delay: Duration) {
         let seconds = u32::try_from(delay.as_secs()).unwrap_or(u32::MAX);
         self.extensions.insert(REMOVAL_DELAY_FIELD, seconds.to_le_bytes().to_vec());

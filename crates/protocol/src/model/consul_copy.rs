@@ -10,7 +10,6 @@ pub const COPY_MARK: &str = "shoal-copied-from";
 const ID_PREFIX: &str = "consul:";
 
 /// The id that the copy of Consul's instance `original` has, unless that is too long.
-#[doc(hidden)]
 pub fn copy_id(original: &str) -> Option<InstanceId> {
     InstanceId::new(format!("{ID_PREFIX}{original}")).ok()
 }
@@ -29,7 +28,6 @@ pub(crate) fn copies(state: &LocalState) -> impl Iterator<Item = &ServiceRecord>
 
 impl ServiceRecord {
     /// The id in Consul, if this is a copy of an instance there.
-    #[doc(hidden)]
     pub fn id_in_consul(&self) -> Option<&str> {
         original_id(&self.id).filter(|_| self.meta.contains_key(COPY_MARK))
     }
@@ -37,7 +35,6 @@ impl ServiceRecord {
 
 impl LocalState {
     /// The copy of the instance that has this id in Consul.
-    #[doc(hidden)]
     pub fn consul_copy(&self, original: &str) -> Option<&ServiceRecord> {
         self.services.get(&copy_id(original)?).map(|it| &**it).filter(|it| it.id_in_consul().is_some())
     }

@@ -207,13 +207,11 @@ impl Generation {
 
     /// The highest generation that an agent accepts when its wall clock shows this time: a thousand years ahead. With a
     /// fixed limit, a run that reached it would block the name for good. This one rises, so the node can always overtake.
-    #[doc(hidden)]
     pub fn max_at(unix_millis: u64) -> Self {
         Self(unix_millis.min(CLOCK_MAX_MS) + 1_000 * YEAR_MS)
     }
 
     /// Like [`Self::for_new_run`], but never a generation that others would reject.
-    #[doc(hidden)]
     pub fn plausible_for_new_run(persisted: Option<Self>, unix_millis: u64) -> Self {
         let unix_millis = unix_millis.min(CLOCK_MAX_MS);
         Self::for_new_run(persisted.filter(|last| *last < Self::max_at(unix_millis)), unix_millis)

@@ -61,7 +61,6 @@ impl LocalChecks {
 
     /// Hides an instance from other nodes while one of the checks that can remove it is critical. Does nothing if none
     /// is.
-    #[doc(hidden)]
     pub fn suspend(&mut self, instance: &InstanceId) {
         if self.demand_removal(instance) {
             self.set_suspended(instance, true);
@@ -100,7 +99,6 @@ impl LocalChecks {
     }
 
     /// The suspended instances.
-    #[doc(hidden)]
     pub fn suspended(&self) -> &OrdSet<InstanceId> {
         &self.suspended
     }

@@ -80,7 +80,6 @@ pub struct LocalState {
 
 impl LocalState {
     /// The definitions, holders and orders from which held instances are derived.
-    #[doc(hidden)]
     pub const fn fact_table(&self) -> &FactTable {
         &self.fact_table
     }
@@ -90,7 +89,6 @@ impl LocalState {
     }
 
     /// The service to which an id belongs, also while it has no instance.
-    #[doc(hidden)]
     pub fn service_of(&self, id: &str) -> Option<&ServiceName> {
         let held = || self.fact_table().get(id).map(|facts| &*facts.last);
         let in_files =
@@ -104,13 +102,11 @@ impl LocalState {
     }
 
     /// Whether a check belongs to the node or to an instance, and not to a holder in reserve.
-    #[doc(hidden)]
     pub fn is_listed(&self, check: &LocalCheck) -> bool {
         check.definition.service_id.as_ref().is_none_or(|id| self.services.contains_key(id))
     }
 
     /// The checks for which [`Self::is_listed`] holds.
-    #[doc(hidden)]
     pub fn listed_checks(&self) -> impl Iterator<Item = &LocalCheck> {
         self.checks.values().map(|check| &**check).filter(|check| self.is_listed(check))
     }

@@ -28,16 +28,13 @@ mod node;
 mod output;
 mod packed;
 mod pasted;
-#[doc(hidden)]
 pub mod phrases;
 mod port_checks;
 mod ports;
 mod prepared_query;
-#[doc(hidden)]
 pub mod protection;
 mod reach;
 mod registrars;
-#[doc(hidden)]
 pub mod remote_drains;
 mod secrets;
 mod service;
@@ -49,18 +46,14 @@ mod time;
 mod user_event;
 
 pub use active_check::{ActiveCheck, CheckTarget, CheckTls, HttpCheck};
-#[doc(hidden)]
 pub use catalog_state::{CatalogEvent, CatalogState, RememberedMember};
 pub use check::{Alias, CheckDefinition, CheckKind, CheckRecord};
 pub use cluster_part::ClusterPart;
-#[doc(hidden)]
 pub use consul_copy::{COPY_MARK, copy_id};
 pub use coordinate::{COORDINATE_DIMENSIONS, Coordinate, Rtt};
 pub use duration::{DURATION_WANT, parse_duration, show_duration};
 pub use encoding::{EncodingError, read_text};
-#[doc(hidden)]
 pub use forecast::RestartForecast;
-#[doc(hidden)]
 pub(crate) use holder_commands::OWN_WEIGHTS_FIELD;
 pub use holder_commands::{
     ClaimResponse, HolderClaim, HolderCommand, HolderError, HolderReceipt, HolderRole,
@@ -70,7 +63,6 @@ pub use http_url::parse_http_url;
 pub use ids::{
     CheckId, Generation, InstanceId, NameError, NodeId, NodeKey, NodeName, ServiceName, ValueKey, Version,
 };
-#[doc(hidden)]
 pub use instance_facts::{
     DefinedCheck, DerivedCheck, Dismissal, DismissalCause, FactTable, Holder, HolderPhase, HolderTraits,
     InstanceFacts,
@@ -81,36 +73,27 @@ pub use local_state::{FileDefinitions, LocalCheck, LocalCommand, LocalError, Loc
 pub use locality::ServiceLocality;
 pub use member::Silence;
 pub use member::{Incarnation, Member};
-#[doc(hidden)]
 pub use migration::{MIGRATION_CUT_OFF_MS, MIGRATION_MS_MAX, MigrationNotice};
-#[doc(hidden)]
 pub use network_facts::{JoinProgramFacts, NetworkFacts, PathSample, RefusedSend, RegistrarFacts};
 pub(crate) use node::JoinProgramStatus;
 pub use node::{NodeRecord, is_version_before};
 pub use output::{OUTPUT_BYTES_MAX, captured_output, shorten_output, truncate_output};
 pub use packed::{CheckText, PackedCheck, PackedEntry, PackedService, ServiceText};
-#[doc(hidden)]
 pub use pasted::syntax_error_cause;
-#[doc(hidden)]
-pub use port_checks::{ContactablePorts, UnaskedContact};
 pub use port_checks::{
-    HANDSHAKE_ONLY, OpenPorts, PORT_CHECK_KEY, PortSign, PortToCheck, PortTrouble, PortTroubles,
+    ContactablePorts, HANDSHAKE_ONLY, OpenPorts, PORT_CHECK_KEY, PortSign, PortToCheck, PortTrouble,
+    PortTroubles, UnaskedContact,
 };
 pub use ports::{NamedPort, PORT_NAME_BYTES_MAX, named_ports};
 pub use prepared_query::PreparedQuery;
 pub use reach::HostPort;
-#[doc(hidden)]
 pub use registrars::{REPLACED_OUTPUT, RegistrarKind, RegistrarTrouble, STATE_TTL};
 pub use secrets::{names_secret, without_keys, without_passwords};
 pub use service::{Port, ServiceDefinition, ServiceRecord, TaggedAddress, Weights};
-#[doc(hidden)]
 pub use service_health::{HealthReport, ServiceHealth};
 pub use shoal_types::{ALL_INSTANCES_KEY, PRIORITY_KEY, SINGLE_WRITER_KEY};
-#[doc(hidden)]
 pub use tagged_urls::{is_url, tagged_urls};
-#[doc(hidden)]
-pub use text::abridged;
-pub use text::{is_hidden, visible, visible_json, visible_line};
+pub use text::{abridged, is_hidden, visible, visible_json, visible_line};
 pub use text_rules::{TextError, fault_in_dns, is_host, is_line, is_loopback};
 pub use time::Instant;
 pub use user_event::{

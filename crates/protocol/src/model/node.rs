@@ -95,7 +95,6 @@ impl NodeRecord {
     }
 
     /// Whether the node relays records along trees.
-    #[doc(hidden)]
     pub fn is_relay(&self) -> bool {
         self.extensions.contains_key(&RELAY_FIELD)
     }
@@ -105,7 +104,6 @@ impl NodeRecord {
     }
 
     /// The address of the node's metrics listener. An unspecified IP address stands for the node's own.
-    #[doc(hidden)]
     pub fn metrics_addr(&self) -> Option<SocketAddr> {
         str::from_utf8(self.extensions.get(&METRICS_FIELD)?).ok()?.parse().ok()
     }

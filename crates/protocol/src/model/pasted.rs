@@ -18,7 +18,6 @@ const LOOKALIKES: &[(char, &str)] = &[
 
 /// The probable cause of a syntax error in a TOML or JSON file, if it has a common one.
 /// `error` is the parser's message.
-#[doc(hidden)]
 pub fn syntax_error_cause(text: &str, error: &str, is_json: bool) -> Option<String> {
     pasting_mistake(text, is_json).or_else(|| toml_mistake(text, error))
 }

@@ -20,10 +20,8 @@ const PORTS_MAX: usize = 512;
 pub type OpenPorts = BTreeMap<Port, usize>;
 
 /// The metadata key with which an instance asks for port checks of the TCP handshake alone.
-#[doc(hidden)]
 pub const PORT_CHECK_KEY: &str = "shoal-port-check";
 /// The value of [`PORT_CHECK_KEY`] that does so.
-#[doc(hidden)]
 pub const HANDSHAKE_ONLY: &str = "handshake";
 
 /// What has happened on one connection of a port check.
@@ -44,7 +42,6 @@ pub enum PortSign {
 
 /// What port checks have found wrong with a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum PortTrouble {
     /// It accepts connections, but its server shows no sign of life. Its instances rank last.
     Mute,
@@ -64,7 +61,6 @@ impl PortTrouble {
 }
 
 /// The troubled ports of a node whose agent is unresponsive.
-#[doc(hidden)]
 pub type PortTroubles = BTreeMap<Port, PortTrouble>;
 
 /// How other members can find out whether an instance works.
@@ -81,7 +77,6 @@ pub enum PortToCheck {
 /// The most that Shoal may do to an instance's server unasked. A health check counts as asked, and so does a command that names
 /// the instance, such as `shoal wait`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum UnaskedContact {
     /// No connection at all.
     Nothing,
@@ -93,7 +88,6 @@ pub enum UnaskedContact {
 
 /// The ports of one host that Shoal may contact unasked. Several instances can share a server.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct ContactablePorts(BTreeMap<Port, UnaskedContact>);
 
 impl ContactablePorts {
@@ -171,7 +165,6 @@ impl PackedService {
 
     /// What Shoal may do to the instance's server unasked. `node` is as for [`Self::port_to_check`], and `of_node` is its agent's
     /// setting.
-    #[doc(hidden)]
     pub fn unasked_contact(&self, node: IpAddr, of_node: OnAgentFailure) -> UnaskedContact {
         match self.port_to_check(node) {
             _ if of_node == OnAgentFailure::Critical => UnaskedContact::Nothing,
@@ -184,7 +177,6 @@ impl PackedService {
     }
 
     /// Whether the ID names a protocol other than TCP, as the IDs of containers and pods do.
-    #[doc(hidden)]
     pub fn id_excludes_tcp(&self) -> bool {
         self.id().contains(":udp") || self.id().contains(":sctp")
     }

@@ -28,7 +28,6 @@ pub struct PreparedQuery {
 
 impl PreparedQuery {
     /// Whether it tries other clusters if its own one has no usable instance.
-    #[doc(hidden)]
     pub const fn fails_over(&self) -> bool {
         self.nearest_clusters > 0 || !self.clusters.is_empty()
     }

@@ -170,7 +170,6 @@ impl Protection {
     }
 
     /// Why rules cannot work as they are written. Releases have accepted such rules, so these are no errors.
-    #[doc(hidden)]
     pub fn defects(&self) -> Vec<String> {
         let mut defects = Vec::new();
         for rule in &self.rules {

@@ -29,7 +29,6 @@ const SECRET_NAMES: &[&str] = &["pass", "key", "sig", "auth", "access_key", "cod
 
 /// Replaces everything that looks like a key in base64 with `***`, also one that lacks a few characters. People paste
 /// keys into all kinds of places, and errors repeat what they reject.
-#[doc(hidden)]
 pub fn without_keys(text: &str) -> String {
     let is_base64 = |c: char| c.is_ascii_alphanumeric() || c == '+' || c == '/';
     let shown = text.split_inclusive(|c| !is_base64(c)).flat_map(|part| {
@@ -44,7 +43,6 @@ pub fn without_keys(text: &str) -> String {
 }
 
 /// Whether the name of a setting suggests that its value is a secret.
-#[doc(hidden)]
 pub fn names_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     SECRET_PARTS.iter().chain(&["key", "encrypt", "authorization"]).any(|part| name.contains(part))

@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 const URLS_FIELD: u16 = 5;
 
 /// Whether `text` has a scheme and only the characters of RFC 3986, which keeps it one word wherever it is written.
-#[doc(hidden)]
 pub fn is_url(text: &str) -> bool {
     let is_scheme = |scheme: &str| {
         scheme.starts_with(|c: char| c.is_ascii_alphabetic())
@@ -21,7 +20,6 @@ pub fn is_url(text: &str) -> bool {
 }
 
 /// Reads the URLs of a service by tag. Skips invalid ones.
-#[doc(hidden)]
 pub fn tagged_urls(extensions: &Extensions) -> BTreeMap<String, TaggedAddress> {
     let text = extensions.get(&URLS_FIELD).and_then(|bytes| std::str::from_utf8(bytes).ok());
     let read = |line: &str| {
@@ -35,7 +33,6 @@ pub fn tagged_urls(extensions: &Extensions) -> BTreeMap<String, TaggedAddress> {
 
 impl ServiceRecord {
     /// Moves the URLs among the tagged addresses into their extension field, replacing what that held.
-    #[doc(hidden)]
     pub fn separate_tagged_urls(&mut self) {
         let mut text = String::new();
         self.tagged_addresses.retain(|tag, TaggedAddress { address, port }| {

@@ -11,7 +11,6 @@ pub const USER_EVENT_BYTES_MAX: usize = 512;
 pub const USER_EVENT_FILTER_BYTES_MAX: usize = 256;
 
 /// Maximum number of events that a node sends, or accepts from others, within a minute.
-#[doc(hidden)]
 pub const USER_EVENTS_PER_MINUTE_MAX: usize = 4_096;
 
 /// Maximum size of one compiled filter in bytes.
@@ -24,14 +23,12 @@ pub struct UserEventId(pub [u8; 16]);
 impl UserEventId {
     /// The run of the sender and the number of the event in it, if the id has them: bytes 4 to 11 and 12 to 15. The
     /// first four bytes are their checksum. Other ids are random.
-    #[doc(hidden)]
     pub fn sequence(self) -> Option<(u64, u32)> {
         let bits = u128::from_be_bytes(self.0);
         (self.numbered(bits as u32) == self).then_some(((bits >> 32) as u64, bits as u32))
     }
 
     /// The next id of the same run. A random id begins a run.
-    #[doc(hidden)]
     pub fn successor(self) -> Self {
         self.numbered(self.sequence().map_or(0, |(_, number)| number.wrapping_add(1)))
     }

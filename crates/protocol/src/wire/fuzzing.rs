@@ -14,7 +14,6 @@ const DATAGRAM_BYTES_MAX: usize = 1_400;
 const BODY_BYTES_MAX: usize = u16::MAX as usize;
 
 /// Opens `data` as a datagram, and also as the frames of a datagram of `cluster`.
-#[doc(hidden)]
 pub fn datagram(data: &[u8], cluster: &str) {
     let cluster = ClusterHash::of(cluster);
     let mut whole = DatagramBuilder::new(cluster, DATAGRAM_BYTES_MAX).finish();
@@ -26,7 +25,6 @@ pub fn datagram(data: &[u8], cluster: &str) {
 }
 
 /// Decodes one frame, and also tries its body as a remote drain, a port report and a list of crashes.
-#[doc(hidden)]
 pub fn frame(kind: u8, body: &[u8]) {
     if let Some(state) = remote_drain::decode(body) {
         assert_eq!(remote_drain::decode(&codec::encode(&state)), Some(state));

@@ -4,16 +4,13 @@
 //! only in proportion to it.
 
 pub mod accusation;
-#[doc(hidden)]
 pub mod callers;
 pub mod codec;
 pub mod coordinate;
-#[doc(hidden)]
 pub mod crash_list;
 pub mod datagram;
 pub mod exam;
 pub mod frame;
-#[doc(hidden)]
 pub mod fuzzing;
 pub mod keyring;
 pub mod large;
@@ -22,19 +19,14 @@ mod messages;
 pub mod packed;
 pub mod port_report;
 pub mod query;
-#[doc(hidden)]
 pub mod readiness;
 pub mod record;
-#[doc(hidden)]
 pub mod remote_drain;
-#[doc(hidden)]
 pub mod return_mark;
 pub mod seal;
-#[doc(hidden)]
 pub mod signature;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
 pub mod tree;
 pub mod value;
 

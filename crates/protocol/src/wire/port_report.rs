@@ -16,7 +16,6 @@ pub const PORT_REPORT_KIND: u8 = 4;
 const HANDSHAKE_PORT_KIND: u8 = 10;
 
 /// The key of the entry that asks for checks of the handshake alone at one of its owner's ports.
-#[doc(hidden)]
 pub fn handshake_key(port: Port) -> EntryKey {
     EntryKey::from_parts(HANDSHAKE_PORT_KIND, &port.to_string())
 }

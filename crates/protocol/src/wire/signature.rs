@@ -46,13 +46,11 @@ impl InstanceSignature {
 
 impl PackedService {
     /// The address of its node when it was signed, unverified.
-    #[doc(hidden)]
     pub fn signed_ip(&self) -> Option<IpAddr> {
         Some(InstanceSignature::of(self)?.ip)
     }
 
     /// The beginning of the key that it claims to be signed with, as rules spell it.
-    #[doc(hidden)]
     pub fn claimed_key(&self) -> Option<String> {
         Some(ServicePublicKey::show(&InstanceSignature::of(self)?.key_prefix))
     }

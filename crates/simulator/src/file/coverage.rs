@@ -41,7 +41,6 @@ impl ScenarioFile {
     }
 
     /// The faults, loads, callers and bounds that do nothing at any point. The file runs without them.
-    #[doc(hidden)]
     pub fn idle_parts(&self) -> Result<Vec<FileError>, FileError> {
         let (mut parts, tables) = (self.check_points()?, self.expect_tables()?);
         for point in self.own_points() {
@@ -54,7 +53,6 @@ impl ScenarioFile {
     }
 
     /// What else is valid, but probably not meant. `modes` are those that run.
-    #[doc(hidden)]
     pub fn doubtful_parts(&self, modes: &[Mode]) -> Result<Vec<FileError>, FileError> {
         let mut faults = Vec::from_iter(self.unused_parameter());
         let (points, modes) = (self.own_points(), [modes, &self.modes].concat());

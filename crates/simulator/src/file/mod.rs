@@ -136,7 +136,6 @@ pub fn quoted(text: &str) -> String {
 }
 
 /// A TOML string on one line, without characters that a terminal would act on.
-#[doc(hidden)]
 pub fn basic_string(text: &str) -> String {
     let escaped = text.chars().map(|c| match c {
         '"' | '\\' => format!("\\{c}"),

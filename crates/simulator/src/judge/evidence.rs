@@ -51,13 +51,13 @@ struct NodeHistory {
 
 /// What has been true of all nodes.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct TrueHistory {
     now: Moment,
     nodes: BTreeMap<NodeKey, NodeHistory>,
 }
 
 impl TrueHistory {
+    /// Adds the next moment: the instances that are defined then, and each node's epoch and incarnation.
     pub fn record(
         &mut self,
         instances: &[DefinedInstance],
@@ -98,7 +98,6 @@ struct InstanceKnowledge {
 
 /// What an agent has shown of one node.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct NodeKnowledge {
     instances: BTreeMap<InstanceAtPort, InstanceKnowledge>,
     /// The agent shows the node as failed. Only something after this epoch and incarnation is newer.

@@ -32,8 +32,8 @@ impl Separation {
 
 /// The state of the network at one moment.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct NetworkSample {
+    /// When the sample was taken.
     pub at: Instant,
     /// For each host, how many datagrams from or to it have been lost so far.
     pub lost: Vec<u64>,
@@ -45,7 +45,6 @@ pub struct NetworkSample {
 
 /// The faults that still matter.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct RecentFaults {
     /// By the host that asks and the host that it is about.
     separations: BTreeMap<(HostId, HostId), Separation>,

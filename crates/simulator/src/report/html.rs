@@ -23,7 +23,6 @@ const FAILURES_MAX: usize = 50;
 const DRAWN_MAX: usize = 4;
 
 /// What a page says before its measurements.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct PagePreface {
     /// The first sentence of an answer, and the others.
@@ -48,7 +47,6 @@ impl PagePreface {
     }
 
     /// Adds reasons why the results may mislead.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_warnings(self, warnings: Vec<String>) -> Self {
         Self { warnings, ..self }
@@ -86,7 +84,6 @@ pub fn html(outcome: &Outcome) -> String {
 }
 
 /// Like [`html`], with a preface.
-#[doc(hidden)]
 pub fn html_with(outcome: &Outcome, preface: &PagePreface) -> String {
     let (summary, modes) = (Summary::of(outcome), Summary::by_mode(outcome));
     let failed: Vec<&Run> = outcome.runs.iter().filter(|run| !run.is_ok()).collect();

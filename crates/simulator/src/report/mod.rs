@@ -19,7 +19,6 @@ mod summary;
 mod table;
 
 pub use html::html;
-#[doc(hidden)]
 pub use html::{PagePreface, html_with};
 pub use json::json;
 pub use summary::{Group, Range, Summary};

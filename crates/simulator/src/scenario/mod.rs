@@ -339,7 +339,6 @@ impl Scenario {
     }
 
     /// The scheduled actions, each with its time.
-    #[doc(hidden)]
     pub fn schedule(&self) -> &[(Duration, Action)] {
         &self.timeline
     }
@@ -372,7 +371,6 @@ impl Scenario {
     }
 
     /// Also returns why the report may mislead.
-    #[doc(hidden)]
     pub fn run_with_warnings(&self, seed: u64, watch: &mut dyn FnMut(Duration)) -> (Report, Vec<String>) {
         let errors = Errors::default();
         tracing::subscriber::with_default(errors.clone(), || self.run_to_the_end(seed, errors, watch))
@@ -455,7 +453,6 @@ impl Scenario {
     }
 
     /// Ends a run when an agent returns wrong instances; see [`World::judge_answers`].
-    #[doc(hidden)]
     #[must_use]
     pub const fn judged(mut self) -> Self {
         self.is_judged = true;

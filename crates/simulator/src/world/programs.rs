@@ -121,7 +121,6 @@ impl World {
     }
 
     /// Fills a frozen program's queue of connections, so that port checks time out until it thaws or ends.
-    #[doc(hidden)]
     pub fn fill_queue_at(&mut self, host: HostId, port: u16) {
         self.node_mut(host).programs.fill_queue(port);
     }

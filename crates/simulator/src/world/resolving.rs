@@ -50,7 +50,6 @@ impl World {
     }
 
     /// How often the agents of `host` have run their join program.
-    #[doc(hidden)]
     pub fn join_program_runs(&self, host: HostId) -> u64 {
         self.node(host).join_program_runs
     }

@@ -48,7 +48,6 @@ impl ExportCount {
 
 impl Links {
     /// Whether this agent has the services of the linked `cluster`, as far as it was read.
-    #[doc(hidden)]
     pub fn catalog_state(&self, cluster: &str, now: Instant) -> CatalogState {
         let remote = self.remotes.get(cluster);
         let known = remote.map_or(CatalogState::Searching, |remote| remote.state);

@@ -270,7 +270,6 @@ impl Links {
 
     /// Takes the names of the linked clusters from the agent's saved catalog, so that lookups there fail instead of being
     /// denied. Their services wait for a peer, because they may have become stale.
-    #[doc(hidden)]
     pub fn restore(&mut self, agent: &Agent) {
         for entry in agent.inspect().restored_members().flat_map(|owner| agent.entry_keys(owner)) {
             if let Some(LinkedKey::State(cluster)) = LinkedKey::of(&entry) {
@@ -335,13 +334,11 @@ impl Links {
     // ---- reading
 
     /// Bases the indexes of remote views on the local cluster's first index, instead of on the wall clock.
-    #[doc(hidden)]
     pub const fn set_first_index(&mut self, index: u64) {
         self.highest_index = Some(index);
     }
 
     /// No view of another cluster has had a higher index.
-    #[doc(hidden)]
     pub fn highest_index(&self) -> u64 {
         self.highest_index.unwrap_or(0)
     }

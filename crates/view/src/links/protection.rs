@@ -10,7 +10,6 @@ use std::sync::Arc;
 impl Links {
     /// Copies the agent's protection rules. Pass each returned key to [`Self::judge_again`], then call
     /// [`Self::end_judging`].
-    #[doc(hidden)]
     pub fn follow_protection(&mut self, agent: &Agent) -> Vec<LinkedKey> {
         self.protection = Arc::clone(agent.config().protection());
         self.remotes.values_mut().for_each(|remote| remote.protection = Arc::clone(&self.protection));
@@ -18,19 +17,16 @@ impl Links {
     }
 
     /// Applies the current rules to an entry.
-    #[doc(hidden)]
     pub fn judge_again(&mut self, key: LinkedKey) {
         self.propagate_change(key);
     }
 
     /// Signals that the current rules have been applied to all entries.
-    #[doc(hidden)]
     pub fn end_judging(&mut self) {
         self.remotes.values_mut().for_each(super::Remote::end_judging);
     }
 
     /// The protected services of linked clusters: the cluster, the service, and its number of instances.
-    #[doc(hidden)]
     pub fn protected_services(&self) -> Vec<(String, String, usize)> {
         let mut found = Vec::new();
         for key in self.entries.keys_from(LinkedKey::Service(Arc::from(""), Arc::from(""))) {

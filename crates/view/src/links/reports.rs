@@ -201,7 +201,6 @@ impl Links {
     }
 
     /// The silent clusters that failover still tries. They change together with [`Self::take_clusters`].
-    #[doc(hidden)]
     pub fn briefly_silent(&self) -> &[String] {
         &self.briefly_silent
     }

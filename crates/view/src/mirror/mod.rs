@@ -227,7 +227,6 @@ impl Mirror {
     }
 
     /// Observes the change of a check if its TTL ended while the agent was down.
-    #[doc(hidden)]
     pub fn observe_expiry(&mut self, agent: &Agent, id: &CheckId, previous: CheckStatus) {
         let Some(check) = agent.local().checks.get(id) else { return };
         if check.deadline.is_none() && check.status == CheckStatus::Critical && previous != check.status {
@@ -245,13 +244,11 @@ impl Mirror {
     }
 
     /// See [`ViewBuilder::set_observed`].
-    #[doc(hidden)]
     pub const fn set_observed(&mut self, scope: ObservationScope) {
         self.builder.set_observed(scope);
     }
 
     /// See [`ViewBuilder::take_observations`].
-    #[doc(hidden)]
     pub fn take_observations(&mut self) -> Vec<Observation> {
         self.builder.take_observations()
     }
@@ -269,64 +266,54 @@ impl Mirror {
     }
 
     /// See [`ViewBuilder::set_catalog_state`].
-    #[doc(hidden)]
     pub fn catalog_state(&mut self, state: crate::model::CatalogState, missing: Vec<std::net::SocketAddr>) {
         self.builder.set_catalog_state(state, missing);
         self.dirty = true;
     }
 
     /// Notes which tables of the saved catalog are current by now. Call this after all of the agent's events have been copied.
-    #[doc(hidden)]
     pub fn confirm_saved_tables(&mut self, agent: &Agent) {
         self.dirty |= self.builder.confirm_hosts(&|key| agent.inspect().has_current_table(key));
     }
 
     /// See [`ViewBuilder::set_saved_age`].
-    #[doc(hidden)]
     pub const fn saved_age(&mut self, age_ms: Option<u64>) {
         self.builder.set_saved_age(age_ms);
     }
 
     /// See [`ViewBuilder::last_resorts`].
-    #[doc(hidden)]
     pub const fn last_resorts(&self) -> &LastResorts {
         self.builder.last_resorts()
     }
 
     /// See [`ViewBuilder::vanished`].
-    #[doc(hidden)]
     pub const fn vanished(&self) -> &crate::view::VanishedServices {
         self.builder.vanished()
     }
 
     /// See [`ViewBuilder::lost_primaries`].
-    #[doc(hidden)]
     pub const fn lost_primaries(&self) -> &crate::view::LostPrimaries {
         self.builder.lost_primaries()
     }
 
     /// See [`ViewBuilder::outages`].
-    #[doc(hidden)]
     pub const fn outages(&self) -> &crate::view::OutageOrigins {
         self.builder.outages()
     }
 
     /// Sets the keys that the agent has failed to save.
-    #[doc(hidden)]
     pub fn unsaved_keys(&mut self, keys: &[crate::model::KeyId]) {
         self.builder.set_unsaved_keys(keys);
         self.dirty = true;
     }
 
     /// Sets the addresses of this host.
-    #[doc(hidden)]
     pub fn host_addresses(&mut self, addresses: BTreeSet<IpAddr>) {
         self.builder.set_host_addresses(addresses);
         self.dirty = true;
     }
 
     /// Sets the silent clusters that failover still tries.
-    #[doc(hidden)]
     pub fn briefly_silent(&mut self, clusters: &[String]) {
         self.builder.set_briefly_silent(clusters);
         self.dirty = true;
@@ -352,7 +339,6 @@ impl Mirror {
     }
 
     /// Like [`Self::publish`], for an agent that has ended. Readers stop waiting for it to catch up.
-    #[doc(hidden)]
     pub fn publish_last(&mut self) {
         self.publish();
         self.builder.abandon_catch_up();

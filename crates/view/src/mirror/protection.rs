@@ -20,14 +20,12 @@ const VERIFICATIONS_MAX: usize = 128;
 
 impl Mirror {
     /// Takes over the agent's rules. Pass each entry to [`Self::judge_again`] afterwards, and then call [`Self::end_judging`].
-    #[doc(hidden)]
     pub fn follow_protection(&mut self, agent: &Agent) {
         self.builder.set_protection(Arc::clone(agent.config().protection()));
         self.dirty = true;
     }
 
     /// Applies the current rules to an entry.
-    #[doc(hidden)]
     pub fn judge_again(&mut self, agent: &Agent, owner: NodeKey, key: &EntryKey) {
         if query::name_of(key).is_some() {
             return self.entry(agent, owner, key);
@@ -46,7 +44,6 @@ impl Mirror {
     }
 
     /// All entries follow the current rules now.
-    #[doc(hidden)]
     pub fn end_judging(&mut self, agent: &Agent) {
         if agent.config().protection().enforces_any() {
             self.builder.clear_log();
@@ -55,13 +52,11 @@ impl Mirror {
     }
 
     /// Whether instances wait for [`Self::verify_pending`]. Their previous versions stay in the view meanwhile.
-    #[doc(hidden)]
     pub fn has_pending(&self) -> bool {
         !self.pending.is_empty()
     }
 
     /// Copies as many waiting instances as the next publication has time for.
-    #[doc(hidden)]
     pub fn verify_pending(&mut self, agent: &Agent) {
         while self.verifications < VERIFICATIONS_MAX
             && let Some((owner, key)) = self.pending.pop_first()

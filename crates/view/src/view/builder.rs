@@ -125,7 +125,6 @@ impl ViewBuilder {
     }
 
     /// Sets the addresses of this host, so that callers from any of them get its zone.
-    #[doc(hidden)]
     pub fn set_host_addresses(&mut self, addresses: BTreeSet<IpAddr>) {
         self.next.host_addresses = Arc::new(addresses);
         self.dirty = true;
@@ -137,7 +136,6 @@ impl ViewBuilder {
     }
 
     /// Like [`Self::set_member`], for a member whose status began that much `earlier`, and whose ports have `troubles`.
-    #[doc(hidden)]
     pub fn set_checked_member(
         &mut self,
         member: Member,
@@ -316,7 +314,6 @@ impl ViewBuilder {
     }
 
     /// Sets whether the agent has its cluster's catalog, and the members that it waits for. [`AgentStatus::catching_up`] follows.
-    #[doc(hidden)]
     pub fn set_catalog_state(&mut self, state: CatalogState, missing: Vec<SocketAddr>) {
         if self.next.progress.state.is_ready() != state.is_ready() {
             self.next.progress.since_index = self.next.index;
@@ -327,14 +324,12 @@ impl ViewBuilder {
     }
 
     /// Sets the keys that the agent has failed to save.
-    #[doc(hidden)]
     pub fn set_unsaved_keys(&mut self, keys: &[crate::model::KeyId]) {
         self.next.unsaved_keys = keys.into();
         self.dirty = true;
     }
 
     /// Sets the age of the saved catalog, or `None` once the agent has its cluster's.
-    #[doc(hidden)]
     pub const fn set_saved_age(&mut self, age_ms: Option<u64>) {
         self.next.progress.saved_age_ms = age_ms;
     }
@@ -364,7 +359,6 @@ impl ViewBuilder {
     }
 
     /// Sets the silent clusters that failover still tries.
-    #[doc(hidden)]
     pub fn set_briefly_silent(&mut self, clusters: &[String]) {
         self.next.briefly_silent = Arc::from(clusters);
         self.wakes = true;

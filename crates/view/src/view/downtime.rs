@@ -85,7 +85,6 @@ impl DowntimeLedger {
 
 impl View {
     /// `None` if the service has had no outage.
-    #[doc(hidden)]
     pub fn downtime(&self, service: &str) -> Option<ServiceDowntime> {
         self.downtime.get(&super::folded(service))
     }

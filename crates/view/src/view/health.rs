@@ -228,7 +228,6 @@ pub struct LastWriter {
 
 impl View {
     /// `None` if this agent has seen none since it started. It outlasts the writer's host, because its server may too.
-    #[doc(hidden)]
     pub fn last_writer(&self, service: &str) -> Option<&LastWriter> {
         self.last_writers.get(&*super::folded(service))
     }
@@ -262,7 +261,6 @@ impl View {
     }
 
     /// The health of a service, and since when it has had it. `None` if the service neither exists nor has vanished.
-    #[doc(hidden)]
     pub fn health(&self, service: &str) -> Option<(ServiceHealth, u64)> {
         match self.service(service) {
             Some(service) => Some((service.health, service.health_since_ms)),
@@ -273,20 +271,17 @@ impl View {
     }
 
     /// The lower-case name and the health of each service, with the vanished ones last.
-    #[doc(hidden)]
     pub fn healths(&self) -> impl Iterator<Item = (&Folded, ServiceHealth)> {
         let vanished = self.vanished.keys().map(|name| (name, ServiceHealth::Vanished));
         self.services.iter().map(|(name, service)| (name, service.health)).chain(vanished)
     }
 
     /// The services that have vanished.
-    #[doc(hidden)]
     pub const fn vanished(&self) -> &VanishedServices {
         &self.vanished
     }
 
     /// [`Self::health`] with its reason.
-    #[doc(hidden)]
     pub fn health_report(&self, name: &str) -> Option<HealthReport> {
         let (health, since_unix_ms) = self.health(name)?;
         let (service, reason, counts) = match self.service(name) {
@@ -316,7 +311,6 @@ impl View {
     }
 
     /// Like [`Self::health_report`], but an agent that waits for its catalog reports no standby, because it returns none.
-    #[doc(hidden)]
     pub fn health_for_callers(&self, name: &str) -> Option<HealthReport> {
         let report = self.health_report(name)?;
         if !self.withholds_standbys(name) {
@@ -327,7 +321,6 @@ impl View {
     }
 
     /// Whether lookups fail although the service has usable instances.
-    #[doc(hidden)]
     pub fn withholds_standbys(&self, name: &str) -> bool {
         !self.catalog_state().is_ready()
             && self

@@ -37,7 +37,6 @@ impl View {
     }
 
     /// The linked clusters that failover can choose, the nearest first.
-    #[doc(hidden)]
     pub fn usable_clusters(&self) -> Vec<String> {
         let is_usable = |cluster: &&LinkedCluster| {
             !cluster.is_stale

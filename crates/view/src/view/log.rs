@@ -94,7 +94,6 @@ impl ChangeLog {
     }
 
     /// The name of a change that is still in this log.
-    #[doc(hidden)]
     pub fn event_of(&self, change: &Change) -> Option<EventName> {
         let newer = usize::try_from(self.last.checked_sub(change.sequence)?).ok()?;
         let (_, event) = self.entries.get(self.entries.len().checked_sub(newer + 1)?)?;

@@ -54,37 +54,27 @@ mod touched;
 mod values;
 mod zones;
 
-pub use builder::{LastResorts, ViewBuilder, WITHDRAW_MAX};
-#[doc(hidden)]
-#[doc(hidden)]
-pub use builder::{OutageOrigin, OutageOrigins};
+pub use builder::{LastResorts, OutageOrigin, OutageOrigins, ViewBuilder, WITHDRAW_MAX};
 pub use downtime::ServiceDowntime;
-#[doc(hidden)]
 pub use events::{EventName, Observation, ObservationScope, ReplacedRecord};
-#[doc(hidden)]
-pub use health::LastWriter;
-#[doc(hidden)]
-pub use health::{LostPrimaries, LostPrimary, VANISHED_FOR_MS, VanishedService, VanishedServices};
-#[doc(hidden)]
+pub use health::{
+    LastWriter, LostPrimaries, LostPrimary, VANISHED_FOR_MS, VanishedService, VanishedServices,
+};
 pub use index::{INDEX_STEP, index_after};
 pub use keyed::{ById, ByPlace, Checks, IdSet, PlaceSet};
 pub use linked::LinkedCluster;
 pub use log::{CHANGES_MAX, Change, ChangeKind, ChangeLog};
 pub(crate) use lookup::writer::EXPORTED_PREFIX;
-#[doc(hidden)]
 pub use lookup::{
     AddressFamily, ClusterFailover, FoundInstance, InstanceAddress, InstanceFilter, KeptLookup,
     LookupRequest, LookupResult,
 };
 pub use metrics::Exposition;
 pub use preference::{Candidate, InstanceRank, PreferenceScope, PreferenceSettings, ZoneCallers};
-#[doc(hidden)]
 pub use protection::{ProtectedEntries, ProtectedEntry, ProtectionFault};
 pub use reader::{Closed, FIRST_ANSWERS_WITHIN, ViewReader, ViewWaiter};
-#[doc(hidden)]
 pub use routing::{RoutedInstance, RoutingChange, RoutingTracker, pair_instances};
 pub use sorted::{Order, Sorted, Values};
-#[doc(hidden)]
 pub use startup::ReadKind;
 pub use table::{Check, Folded, Instance, MemberView, Node, SERF_HEALTH, Service, Substitute, fold};
 pub use touched::Touched;
@@ -324,13 +314,11 @@ impl View {
     }
 
     /// All remote drains, even if their host is absent.
-    #[doc(hidden)]
     pub const fn drains(&self) -> &DrainLedger {
         &self.drains
     }
 
     /// The drains that this agent has begun or ended, until another member republishes that.
-    #[doc(hidden)]
     pub fn unshared_drains(&self) -> &[DrainId] {
         &self.unshared_drains
     }
@@ -433,7 +421,6 @@ impl View {
     }
 
     /// Number of instances of a service.
-    #[doc(hidden)]
     pub fn size_of(&self, service: &str) -> usize {
         self.service(service).map_or(0, |service| service.instances.len())
     }
@@ -548,7 +535,6 @@ impl View {
     }
 
     /// The keys that this agent accepts, the primary one first. Its record omits those that it has not saved.
-    #[doc(hidden)]
     pub fn own_keys(&self) -> Vec<KeyId> {
         let mut keys = self.own_member().and_then(|own| own.record.keys()).unwrap_or_default();
         keys.extend(self.unsaved_keys.iter().filter(|id| !keys.contains(id)).collect::<Vec<_>>());

@@ -39,19 +39,16 @@ pub struct ProtectedEntry {
 
 impl View {
     /// The rules and keys of this agent.
-    #[doc(hidden)]
     pub fn protection(&self) -> &Protection {
         &self.protection
     }
 
     /// All entries with protected names, hidden or not.
-    #[doc(hidden)]
     pub const fn protected_entries(&self) -> &ProtectedEntries {
         &self.protected
     }
 
     /// The verdict on an entry of this host.
-    #[doc(hidden)]
     pub fn own_verdict(&self, key: EntryKey) -> Option<&Arc<ProtectedEntry>> {
         self.protected.get(&(self.own, key))
     }

@@ -41,25 +41,21 @@ impl ViewReader {
     }
 
     /// Returns once the agent has its cluster's catalog, or has ended.
-    #[doc(hidden)]
     pub async fn ready(&self) {
         self.until(CatalogState::is_ready).await;
     }
 
     /// Like [`Self::ready`], but a saved catalog does not count.
-    #[doc(hidden)]
     pub async fn confirmed(&self) {
         self.until(CatalogState::is_confirmed).await;
     }
 
     /// Waits for as long as a lookup does: while the catalog is expected in a moment, but not without limit.
-    #[doc(hidden)]
     pub async fn settled(&self) {
         self.settled_since(Instant::now()).await;
     }
 
     /// Like [`Self::settled`], but the limit counts from the start of the agent.
-    #[doc(hidden)]
     pub async fn settled_after_start(&self) {
         self.settled_since(self.created).await;
     }
@@ -72,7 +68,6 @@ impl ViewReader {
     }
 
     /// Returns the next state that differs from `known`, or `None` if the agent ends first.
-    #[doc(hidden)]
     pub async fn state_after(&self, known: CatalogState) -> Option<CatalogState> {
         self.until(|state| state != known).await
     }
@@ -82,7 +77,6 @@ impl ViewReader {
     }
 
     /// Whether the agent has ended before it had caught up. Its last view then says nothing about what exists.
-    #[doc(hidden)]
     pub fn has_ended_early(&self) -> bool {
         self.state.has_changed().is_err() && !self.state.borrow().is_ready()
     }

@@ -49,7 +49,6 @@ impl RoutedInstance {
 impl Node {
     /// The check that explains the health of an instance: the worst one that is not passing, or else what keeps the
     /// instance in use without its agent.
-    #[doc(hidden)]
     pub fn cause_for<'a>(&'a self, instance: &'a Instance) -> Option<&'a Check> {
         let checks = self.checks_for(instance, true).chain(instance.checks.values());
         let worst = checks.min_by_key(|check| std::cmp::Reverse(check.health()));
@@ -61,13 +60,11 @@ impl Node {
 
 impl View {
     /// The instances of a service, ordered by node and ID.
-    #[doc(hidden)]
     pub fn routing(&self, service: &str) -> Vec<RoutedInstance> {
         self.routing_for(&LookupRequest::new(service, Some(self.scope_for(None))))
     }
 
     /// Like [`Self::routing`], for a lookup with conditions.
-    #[doc(hidden)]
     pub fn routing_for(&self, request: &LookupRequest) -> Vec<RoutedInstance> {
         let mut routed: Vec<_> = self.lookup(request).instances.iter().map(RoutedInstance::of).collect();
         // The lookup has moved those on flapping nodes to the end.
@@ -78,7 +75,6 @@ impl View {
     }
 
     /// The services whose routing may differ from that in an `earlier` view.
-    #[doc(hidden)]
     pub fn rerouted_since(&self, earlier: &Self) -> BTreeSet<Folded> {
         let named = |it: &Touched| match it {
             Touched::Service(name) => Some(Some(Folded::clone(name))),

@@ -71,37 +71,31 @@ impl CatalogProgress {
 
 impl View {
     /// Whether the agent has its cluster's catalog.
-    #[doc(hidden)]
     pub fn catalog_state(&self) -> CatalogState {
         self.progress.state
     }
 
     /// The age of the saved catalog in milliseconds, while the view is made from it.
-    #[doc(hidden)]
     pub const fn saved_age_ms(&self) -> Option<u64> {
         self.progress.saved_age_ms
     }
 
     /// That age, or else the time since the last datagram from a peer.
-    #[doc(hidden)]
     pub fn age_ms(&self) -> Option<u64> {
         self.saved_age_ms().or(self.status().since_heard_ms)
     }
 
     /// Whether the agent takes part in its cluster, and has the catalog from there.
-    #[doc(hidden)]
     pub fn is_agent_ready(&self) -> bool {
         self.status().is_ready() && self.progress.state.is_confirmed()
     }
 
     /// The last addresses of the remembered members that the agent still waits for.
-    #[doc(hidden)]
     pub fn missing_members(&self) -> &[SocketAddr] {
         &self.progress.missing
     }
 
     /// Whether a read gets an answer from this view, instead of an error. `kind` is not called once the agent is complete.
-    #[doc(hidden)]
     pub fn can_answer(&self, kind: impl FnOnce() -> ReadKind) -> bool {
         let state = self.progress.state;
         state.is_confirmed()
@@ -117,7 +111,6 @@ impl View {
     }
 
     /// The kind of a lookup whose reader uses these of its instances.
-    #[doc(hidden)]
     pub fn read_kind(
         &self,
         request: &LookupRequest,
@@ -131,7 +124,6 @@ impl View {
     }
 
     /// The kind of a template's lookup. Knowing a local replica says nothing about the instances with another tag.
-    #[doc(hidden)]
     pub fn template_read_kind(&self, request: &LookupRequest) -> ReadKind {
         let has_ended = request.services().any(|name| self.services_gone.contains(&fold(name)));
         if has_ended || !self.lookup(request).instances.is_empty() {
@@ -143,20 +135,17 @@ impl View {
 
     /// Whether the service has an instance here, or has lately lost its last one, which callers would keep after an error.
     /// A service with a single writer is known only if all of its candidates are.
-    #[doc(hidden)]
     pub fn knows_service(&self, name: &str) -> bool {
         (self.service(name).is_some() || self.services_gone.contains(&fold(name)))
             && !self.awaits_writer(name)
     }
 
     /// Like [`Self::can_answer`], for the usable instances of `request`.
-    #[doc(hidden)]
     pub fn can_answer_lookup(&self, request: &LookupRequest) -> bool {
         self.can_answer(|| self.read_kind(request, |found| found.rank.is_some()))
     }
 
     /// Whether a reader that has an answer with this index may know more than this view does.
-    #[doc(hidden)]
     pub fn is_behind_index(&self, index: u64) -> bool {
         !self.progress.state.is_ready() && (index <= self.progress.since_index || index > self.index)
     }

@@ -133,7 +133,6 @@ pub struct Node {
     /// Index of the last visible change of anything on the node.
     pub index: u64,
     /// Index of the last change of its silence, or 0.
-    #[doc(hidden)]
     pub silence_index: u64,
 }
 

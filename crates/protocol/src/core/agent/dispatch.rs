@@ -261,13 +261,11 @@ impl Agent {
     /// Ends suspicions whose time to refute is over. The systems that Shoal is compared with in simulations
     /// do this in a separate thread, even while other threads are blocked. A real agent has only one thread
     /// and does not use this method.
-    #[doc(hidden)]
     pub fn handle_timeout_aside(&mut self, now: Instant) {
         self.input(now, |it| it.members.run_suspicions(now));
     }
 
     /// When to call [`Self::handle_timeout_aside`].
-    #[doc(hidden)]
     pub fn poll_timeout_aside(&self) -> Option<(Instant, &'static str)> {
         (!self.cx.config.has_one_thread())
             .then(|| self.members.next_suspicion())

@@ -60,7 +60,6 @@ impl Agent {
     }
 
     /// The current epoch and incarnation of a member. A later pair always compares greater.
-    #[doc(hidden)]
     pub fn epoch_of(&self, key: NodeKey) -> Option<(Epoch, Incarnation)> {
         self.members.epoch_of(key)
     }
@@ -87,7 +86,6 @@ impl Agent {
     }
 
     /// How often this node continued in a new epoch, because others had marked it failed.
-    #[doc(hidden)]
     pub fn renewals(&self) -> u64 {
         self.members.renewals()
     }
@@ -174,7 +172,6 @@ impl Agent {
     }
 
     /// The name of a node whose record has arrived.
-    #[doc(hidden)]
     pub fn node_name(&self, key: NodeKey) -> Option<NodeName> {
         self.replica.catalog().node_record(key).map(|node| node.name)
     }
@@ -215,7 +212,6 @@ impl Agent {
     }
 
     /// Moves the first probes to a random moment of their cycle. Simulated agents that start at once would probe in step.
-    #[doc(hidden)]
     pub fn shift_probes(&mut self, now: Instant) {
         self.members.shift_probes(self.cx.at(now));
     }
@@ -233,7 +229,6 @@ impl Agent {
     }
 
     /// Like [`Self::fire`], for a caller that limits the rate of its events itself.
-    #[doc(hidden)]
     pub fn fire_unlimited(
         &mut self,
         content: UserEventContent,
@@ -270,7 +265,6 @@ impl Agent {
     }
 
     /// Whether a live member has replaced this agent's keys with `key`; see [`MigrationNotice::is_replacement`].
-    #[doc(hidden)]
     pub fn is_replacement_key(&self, key: KeyId) -> bool {
         let cluster = KeyEvidence { members: &self.members, catalog: self.replica.catalog() };
         self.keys.is_replacement(key, cluster, &self.cx)
@@ -288,7 +282,6 @@ impl Agent {
     }
 
     /// Says which keys the next start will have. Other members are then told only of these, and of the primary key.
-    #[doc(hidden)]
     pub fn set_durable_keys(&mut self, ids: Vec<KeyId>, now: Instant) {
         self.change_keys(now, |keys, cx| keys.set_durable(ids, cx));
     }
@@ -317,7 +310,6 @@ impl Agent {
     }
 
     /// Asks the other members who has looked up services, and responds when they ask.
-    #[doc(hidden)]
     pub fn callers(&mut self, now: Instant) -> CallerExchange<'_> {
         let Self { surveys, members, replica, cx, .. } = self;
         CallerExchange { surveys, peers: members.peers(), replica, cx: cx.at(now) }
@@ -341,7 +333,6 @@ impl Agent {
 
     /// The published record of a check, but with its current output, which this host's users see at once. A check that
     /// is reported as worse than it is keeps the output from that time.
-    #[doc(hidden)]
     pub fn current_check(&self, id: &CheckId) -> Option<CheckRecord> {
         self.registry.current_check(id, self.replica.catalog(), &self.cx)
     }
@@ -357,7 +348,6 @@ impl Agent {
     }
 
     /// Like [`Self::dry_run`], for the command of a holder.
-    #[doc(hidden)]
     pub fn dry_run_holder(
         &self,
         state: &LocalState,
@@ -400,7 +390,6 @@ impl Agent {
     }
 
     /// Keeps the agent's own trouble from counting against this host's instances.
-    #[doc(hidden)]
     pub fn handle_trouble(&mut self, trouble: AgentTrouble<'_>, now: Instant) {
         self.input(now, |agent| agent.with_registry(|local, table, cx| local.excuse(trouble, table, cx)));
     }
@@ -428,7 +417,6 @@ impl Agent {
 
     /// Writes or deletes an entry of this node. Returns false, and writes nothing, if the entry is too large, the node
     /// has too many entries, or the agent ends. Call [`Self::send_entries`] after the last one.
-    #[doc(hidden)]
     pub fn put_entry(&mut self, entry: EntryKey, body: Option<Bytes>, now: Instant) -> bool {
         self.cx.at(now);
         let is_written = self.with_registry(|registry, table, cx| registry.put_entry(entry, body, table, cx));
@@ -437,19 +425,16 @@ impl Agent {
     }
 
     /// Sends what [`Self::put_entry`] wrote.
-    #[doc(hidden)]
     pub fn send_entries(&mut self, now: Instant) {
         self.input(now, |_| {});
     }
 
     /// Replaces the rules and keys for protected services. Pass this host's instances to [`Self::sign_again`] afterwards.
-    #[doc(hidden)]
     pub fn set_protection(&mut self, protection: Arc<Protection>) {
         self.cx.config = self.cx.config.clone().with_protection(protection);
     }
 
     /// Publishes each instance again if its signature is outdated.
-    #[doc(hidden)]
     pub fn sign_again(&mut self, ids: &[InstanceId], now: Instant) {
         self.input(now, |agent| {
             agent.with_registry(|registry, table, cx| registry.sign_again(ids, table, cx))
@@ -459,7 +444,6 @@ impl Agent {
     // ---- remote drains
 
     /// Begins or ends a remote drain. Save [`Inspection::drains`] whenever it changes.
-    #[doc(hidden)]
     pub fn issue_drain(&mut self, id: DrainId, state: &DrainState, now: Instant) -> Result<(), LocalError> {
         self.input(now, |Self { drains, registry, replica, members, cx, .. }| {
             drains.issue(id, state, registry, &mut replica.own_table(members), cx)
@@ -467,7 +451,6 @@ impl Agent {
     }
 
     /// Adds the drains that the last run has saved. Call this after restoring the catalog, and before the first lookup.
-    #[doc(hidden)]
     pub fn restore_drains(&mut self, saved: &DrainLedger, now: Instant) {
         self.input(now, |agent| agent.drains.restore(saved, agent.replica.catalog(), &agent.cx));
     }
@@ -550,13 +533,11 @@ impl Agent {
     }
 
     /// Returns whether the join program is to run now. Pass what it printed to [`Self::handle_search`].
-    #[doc(hidden)]
     pub fn poll_join_program(&mut self) -> bool {
         self.lifecycle.poll_program(&self.cx)
     }
 
     /// Handles news about the search for peers, from which [`Inspection::catalog_state`] follows.
-    #[doc(hidden)]
     pub fn handle_search(&mut self, input: SearchInput<'_>, now: Instant) {
         self.input(now, |it| it.with_lifecycle(|it, lower, cx| it.handle_search(input, lower, cx)));
     }
@@ -593,7 +574,6 @@ impl Agent {
     }
 
     /// Details of the parts, for other packages of Shoal.
-    #[doc(hidden)]
     pub fn inspect(&self) -> Inspection<'_> {
         let Self { cx, keys, members, replica, lifecycle, link_tests, .. } = self;
         Inspection {
@@ -609,7 +589,6 @@ impl Agent {
     }
 
     /// The probes of random members that got a direct answer, and how many of them needed a further ping.
-    #[doc(hidden)]
     pub fn loss_samples(&self) -> (u64, u64) {
         self.members.loss_samples()
     }

@@ -38,6 +38,13 @@ use std::net::SocketAddr;
 /// 2. Send the datagrams that [`Self::poll_datagram`] returns, until there is none.
 /// 3. Handle the events that [`Self::poll_event`] returns, until there is none. The getters have the details.
 /// 4. Wait for the next input, at most until the time that [`Self::poll_timeout`] returns.
+///
+/// # Stability
+///
+/// These calls keep working in later versions: [`Self::new`], [`Self::join`], [`Self::live_count`], [`Self::poll_timeout`],
+/// [`Self::handle_timeout`], [`Self::poll_event`], [`Self::poll_datagram`] and [`Self::handle_datagram`]. So do `Config::default`,
+/// the fields of [`Identity`], and the field `bytes` of a datagram. All other methods serve Shoal's own agent and simulator, and
+/// can change in any version.
 pub struct Agent {
     cx: Cx,
     keys: Keys,
@@ -150,7 +157,6 @@ impl Agent {
     ///
     /// The switch builds a new agent. Clearing the old one part by part would carry its cluster into the new one as soon as
     /// somebody forgot a part.
-    #[doc(hidden)]
     pub fn switch_keys(&mut self, now: Instant) -> Option<KeySwitch> {
         let found = self.cx.own.serves_host().then(|| self.keys.take_found())??;
         let (responder, ring, mut rng) = (found.responder, found.keyring, StdRng::from_seed(found.secret));

@@ -85,11 +85,11 @@ pub struct Link {
 
 /// How many questions a member got, and how many it answered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[doc(hidden)]
 #[non_exhaustive]
 pub struct LinkSample {
     /// Small questions, then full-sized ones.
     pub sent: [u32; 2],
+    /// The answers to them, in the same order.
     pub answered: [u32; 2],
 }
 

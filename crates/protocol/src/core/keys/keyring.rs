@@ -73,20 +73,17 @@ impl Keyring {
     // ---- getters
 
     /// Whether it accepts one of these keys.
-    #[doc(hidden)]
     pub fn accepts_any(&self, keys: &[KeyMaterial]) -> bool {
         let accepted = self.accepted();
         keys.iter().any(|key| accepted.get(&key.id()) == Some(key))
     }
 
     /// Whether it accepts one of these keys, or has removed one.
-    #[doc(hidden)]
     pub fn is_related_to(&self, keys: &[KeyMaterial]) -> bool {
         self.accepts_any(keys) || keys.iter().any(|key| self.was_removed(key.id()))
     }
 
     /// The keys that were replaced because they had leaked, each with the deadline in milliseconds since 1970.
-    #[doc(hidden)]
     pub fn leaked(&self) -> impl Iterator<Item = (KeyId, u64)> {
         let leaked = self.keys.iter().filter(|(id, (stamp, _))| stamp.node == FILE && self.was_removed(**id));
         leaked.map(|(id, (stamp, _))| (*id, stamp.counter))

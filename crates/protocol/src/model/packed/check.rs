@@ -119,7 +119,6 @@ impl PackedCheck {
     }
 
     /// See [`CheckRecord::set_removal_delay`].
-    #[doc(hidden)]
     pub fn removal_delay(&self) -> Option<Duration> {
         let seconds = self.read().extensions.remove(&REMOVAL_DELAY_FIELD)?.try_into().ok()?;
         Some(Duration::from_secs(u32::from_le_bytes(seconds).into()))

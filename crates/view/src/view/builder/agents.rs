@@ -96,13 +96,11 @@ impl ViewBuilder {
     }
 
     /// The instances that are kept as a last resort, on the clock of [`Self::expire_held`].
-    #[doc(hidden)]
     pub const fn last_resorts(&self) -> &LastResorts {
         &self.limit.last_resorts
     }
 
     /// Keeps the last resorts of an earlier run. Call this before their nodes are shown.
-    #[doc(hidden)]
     pub fn restore_last_resorts(&mut self, last_resorts: LastResorts) {
         self.limit.last_resorts = last_resorts;
     }

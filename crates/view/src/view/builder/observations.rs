@@ -9,13 +9,11 @@ use std::sync::Arc;
 
 impl ViewBuilder {
     /// Sets which observations to collect from now on. The caller must [take](Self::take_observations) them regularly.
-    #[doc(hidden)]
     pub const fn set_observed(&mut self, scope: ObservationScope) {
         self.observed = scope;
     }
 
     /// Removes and returns the observations so far, oldest first.
-    #[doc(hidden)]
     pub fn take_observations(&mut self) -> Vec<Observation> {
         std::mem::take(&mut self.observations)
     }

@@ -15,7 +15,6 @@ use std::collections::BTreeSet;
 
 /// What began an outage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum OutageOrigin {
     /// A drain of the last usable instance.
     Drain,
@@ -24,7 +23,6 @@ pub enum OutageOrigin {
 }
 
 /// The services that are in an outage, by their lower-case names. A clone shares its memory until they change.
-#[doc(hidden)]
 pub type OutageOrigins = OrdMap<Folded, OutageOrigin>;
 
 #[derive(Debug, Default)]
@@ -45,13 +43,11 @@ impl OutageMemory {
 
 impl ViewBuilder {
     /// Keeps the origins that an earlier run has saved.
-    #[doc(hidden)]
     pub fn restore_outages(&mut self, origins: OutageOrigins) {
         self.outages = OutageMemory { restored: origins.keys().cloned().collect(), origins };
     }
 
     /// The origins of the present outages.
-    #[doc(hidden)]
     pub const fn outages(&self) -> &OutageOrigins {
         &self.outages.origins
     }

@@ -73,19 +73,16 @@ impl ViewBuilder {
     }
 
     /// Keeps the lost primaries of an earlier run, by the lower-case names of their services.
-    #[doc(hidden)]
     pub fn restore_lost_primaries(&mut self, primaries: Vec<(Folded, LostPrimary)>) {
         Arc::make_mut(&mut self.next.lost_primaries).extend(primaries.into_iter().take(VANISHED_MAX));
     }
 
     /// The lost primaries of the next view.
-    #[doc(hidden)]
     pub const fn lost_primaries(&self) -> &LostPrimaries {
         &self.next.lost_primaries
     }
 
     /// Keeps the vanished services of an earlier run.
-    #[doc(hidden)]
     pub fn restore_vanished(&mut self, services: impl IntoIterator<Item = VanishedService>) {
         let services = services.into_iter().take(VANISHED_MAX);
         self.next.vanished = Arc::new(services.map(|service| (fold(&service.name), service)).collect());
@@ -93,7 +90,6 @@ impl ViewBuilder {
     }
 
     /// The vanished services of the next view.
-    #[doc(hidden)]
     pub const fn vanished(&self) -> &VanishedServices {
         &self.next.vanished
     }

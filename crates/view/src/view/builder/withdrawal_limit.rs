@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 /// The held instances by node and ID, each with the time in milliseconds at which it is withdrawn. A clone shares its memory
 /// until they change.
-#[doc(hidden)]
 pub type LastResorts = Arc<BTreeMap<(Folded, Box<str>), u64>>;
 
 /// The time in which withdrawals are counted, and for which an instance is held, in milliseconds.

@@ -89,7 +89,6 @@ impl Node {
     }
 
     /// What the last port check found wrong with the instance's port.
-    #[doc(hidden)]
     pub fn port_trouble(&self, instance: &Instance) -> Option<PortTrouble> {
         let troubles = self.agent.troubles.as_ref()?;
         let PortToCheck::Port(port) = self.port_to_check(instance) else { return None };

@@ -98,7 +98,6 @@ impl FoundInstance<'_> {
 
 impl View {
     /// Answers a request from this cluster. See the [module documentation](self).
-    #[doc(hidden)]
     pub fn lookup<'a>(&'a self, request: &'a LookupRequest) -> LookupResult<'a> {
         let (label, service) = self.reading_of(request);
         let matching = |last_resort: bool| {
@@ -128,13 +127,11 @@ impl View {
     }
 
     /// [`LookupResult::has_usable`] alone, which normally needs only one instance.
-    #[doc(hidden)]
     pub fn has_usable(&self, request: &LookupRequest) -> bool {
         self.competitors(request).next().is_some()
     }
 
     /// Whether the request has no usable instance, or only last resorts whose servers hang.
-    #[doc(hidden)]
     pub fn needs_other_cluster(&self, request: &LookupRequest) -> bool {
         self.competitors(request).all(|found| {
             found.node.is_held(found.instance)
@@ -150,19 +147,16 @@ impl View {
     }
 
     /// The number of instances that a lookup may have to read.
-    #[doc(hidden)]
     pub fn lookup_size(&self, request: &LookupRequest) -> usize {
         request.services().map(|service| self.size_of(service)).sum()
     }
 
     /// An index that rises whenever the result of the request may have changed, except for the order by distance.
-    #[doc(hidden)]
     pub fn lookup_index(&self, request: &LookupRequest) -> u64 {
         request.services().map(|service| self.ranks_index(service)).max().unwrap_or_default()
     }
 
     /// The services that the name of a request may stand for: one if a reading has an instance, and otherwise all of them.
-    #[doc(hidden)]
     pub fn services_meant<'r>(&self, request: &'r LookupRequest) -> impl Iterator<Item = &'r str> + use<'r> {
         let found = self.matching_reading(request);
         let readings = request.readings().filter(move |reading| found.is_none_or(|found| found == *reading));
@@ -249,7 +243,6 @@ impl View {
 
     /// Sorts by the measured or estimated round-trip time from the node `near`; `_agent` is this node. Items without a
     /// known time keep their order at the end. If `near` is empty or unknown, all items keep their order.
-    #[doc(hidden)]
     pub fn sort_by_distance<T>(&self, near: &str, items: &mut [T], node: impl Fn(&T) -> &Node) {
         let near = match near {
             "" => None,

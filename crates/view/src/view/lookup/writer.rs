@@ -58,7 +58,6 @@ impl WriterVeto {
 
 impl Check {
     /// Whether this agent has derived the check to exclude an instance that is not the writer.
-    #[doc(hidden)]
     pub fn is_veto(&self) -> bool {
         [CONFLICT_PREFIX, NOT_WRITER_PREFIX]
             .iter()
@@ -86,7 +85,6 @@ fn could_be_writer(node: &Node, instance: &Instance) -> bool {
 
 impl View {
     /// Whether any instance of the service has the option `single_writer`.
-    #[doc(hidden)]
     pub fn has_single_writer(&self, service: &str) -> bool {
         self.service(service).is_some_and(|service| service.single_writers > 0)
     }
@@ -106,7 +104,6 @@ impl View {
     }
 
     /// The lower-case names of the services whose single writer this agent cannot confirm.
-    #[doc(hidden)]
     pub fn unconfirmed_writers(&self) -> Vec<&str> {
         if self.catalog_state().is_confirmed() {
             return Vec::new();
@@ -115,7 +112,6 @@ impl View {
     }
 
     /// The node and ID of the instance that lacks only the confirmation to be the service's single writer.
-    #[doc(hidden)]
     pub fn presumed_writer(&self, service: &str) -> Option<(&str, &str)> {
         let mut instances = self.instances_of(service).zip(self.vetoes(service));
         let ((node, instance), _) = instances.find(|(_, veto)| *veto == Some(WriterVeto::NoCatalog))?;
@@ -124,7 +120,6 @@ impl View {
 
     /// Whether the request gets nothing because a writer exists, or may exist, that must not be returned. No other cluster may
     /// take its place then.
-    #[doc(hidden)]
     pub fn withholds_writer(&self, request: &LookupRequest) -> bool {
         let (_, service) = self.reading_of(request);
         self.awaits_writer(service)
