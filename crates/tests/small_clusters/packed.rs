@@ -1,9 +1,8 @@
-//! Packed frames: who receives them, and what an invalid one costs.
+//! Packed frames: when they are sent, and what an invalid one costs.
 
 use super::*;
 use bytes::Bytes;
-use shoal_protocol::core::config::{Config, Membership};
-use shoal_protocol::wire::frame::{Answer, Digest, Head};
+use shoal_protocol::wire::frame::{Answer, Ask, Digest, Head};
 use shoal_protocol::wire::packed::Packed;
 use shoal_protocol::wire::{ClusterHash, DatagramBuilder, Frame, datagram};
 
@@ -49,49 +48,48 @@ fn run_counting(net: &mut Net, time: Duration, counts: &mut Counts) {
     }
 }
 
-/// An agent that neither reads packed frames nor says so, as one of the last release.
-fn start_without(net: &mut Net, n: u16) {
-    let config = Config::default().with_membership(Membership::Lifeguard);
-    let state = LocalState::default();
-    let agent = Agent::new(identity(n, 1_000), config, state, vec![addr(1)], u64::from(n), net.now);
-    net.agents.insert(addr(n), agent);
-    net.drain(addr(n));
-}
-
 fn knows_all(net: &Net) -> bool {
     net.see_each_other() && net.all(|a| (0..1_000).all(|n| Net::has_service(a, 1, &format!("s{n}"))))
 }
 
 #[test]
-fn only_agents_that_say_so_get_packed_frames() {
+fn many_changes_and_large_answers_are_packed() {
     let mut net = Net::of(4);
     net.run(Duration::from_secs(3));
-    // An agent says so when it asks for records. These have missed one, which only its owner has.
-    net.lost = Box::new(|from, _, _| from == addr(1));
-    net.with(1, |a, now| a.apply(&service("first"), now).expect("there is room"));
-    net.run(Duration::from_millis(450));
-    net.lost = Box::new(|_, _, _| false);
-    net.run(Duration::from_secs(5));
-    start_without(&mut net, 5);
-    net.run(Duration::from_secs(3));
-    assert!(net.see_each_other());
     for n in 0..1_000 {
         net.with(1, |a, now| a.apply(&service(&format!("s{n}")), now).expect("there is room"));
     }
     let mut counts = Counts::new();
     run_counting(&mut net, Duration::from_secs(3), &mut counts);
     assert!(knows_all(&net), "everybody has everything");
-    // One that joins later pulls the table in packed answers, or in plain ones.
-    net.start(6, 1_000);
-    net.with(6, |a, now| a.join(&[addr(2)], now));
-    start_without(&mut net, 7);
+    // One that joins later pulls the table.
+    net.start(5, 1_000);
+    net.with(5, |a, now| a.join(&[addr(2)], now));
     run_counting(&mut net, Duration::from_secs(3), &mut counts);
     assert!(knows_all(&net), "everybody has everything");
     // The owner of the records needs none of them.
-    for (to, (packed, plain)) in counts.into_iter().filter(|(to, _)| *to != addr(1)) {
-        let reads_packed = to != addr(5) && to != addr(7);
-        assert!(plain > 0 && (packed > 0) == reads_packed, "{to}: {packed} packed, {plain} plain");
+    for to in (2..=5).map(addr) {
+        let (packed, plain) = counts[&to];
+        assert!(plain > 0 && packed > 0, "{to}: {packed} packed, {plain} plain");
     }
+}
+
+/// Agents, including those of 0.6.0, pack an answer only if the question has this frame.
+#[test]
+fn question_for_records_has_a_held_frame_even_if_nothing_is_held() {
+    let mut net = Net::of(1);
+    net.start(2, 1_000);
+    net.with(2, |a, now| a.join(&[addr(1)], now));
+
+    let mut asked = Vec::new();
+    for _ in 0..100 {
+        net.run(LATENCY / 2);
+        asked.extend(net.flying.iter().map(|(_, _, out)| frames(&out.bytes)));
+    }
+
+    asked.retain(|frames| frames.iter().any(|frame| matches!(frame, Frame::Ask(_, Ask::Records(_)))));
+    assert!(!asked.is_empty());
+    assert!(asked.iter().all(|frames| frames.contains(&Frame::Held(Vec::new()))), "{asked:?}");
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Packed frames: several frames of one datagram, compressed together.
 //!
-//! Records of one owner resemble each other, so four to five times as many fit into a datagram. Only members
-//! that have sent a `held` or a packed frame receive them; earlier releases skip them.
+//! Records of one owner resemble each other, so four to five times as many fit into a datagram.
 //!
 //! Compressed texts reveal by their length how similar they are. That tells nobody anything new here: who may
 //! register text at one agent can read the records of all.

@@ -31,9 +31,6 @@ impl Agent {
         let Some(mut datagram) = received else { return };
         self.cx.pace.overdue = lateness(self.next_paced(), &self.members, &self.cx).unwrap_or_default();
         let (from, sender) = (datagram.from, datagram.frames.members.swim.map(|swim| swim.from));
-        if datagram.is_from_packed_reader() {
-            self.replica.note_packed_reader(from, self.members.peers());
-        }
         self.members.note_heard(from, &mut self.cx);
         self.cx.sender = sender;
         if self.cx.own.is_running() {

@@ -192,18 +192,13 @@ impl Dissemination {
     }
 
     /// Sends this node's new records, and the rounds of gossip that are due.
-    pub(crate) fn flush(
-        &mut self,
-        need: Need,
-        reads_packed: impl Fn(NodeKey) -> bool,
-        cx: &mut SpreadCx<'_>,
-    ) {
+    pub(crate) fn flush(&mut self, need: Need, cx: &mut SpreadCx<'_>) {
         self.tree.send_own(need, &mut cx.with(&mut self.rumours));
         if cx.holds_back {
             return;
         }
         let max_to = |addr| cx.datagrams.plain_bytes_to(addr);
-        for datagram in self.rumours.flush(cx.peers, need, cx.now, &max_to, &reads_packed) {
+        for datagram in self.rumours.flush(cx.peers, need, cx.now, &max_to) {
             cx.datagrams.push(datagram);
         }
     }

@@ -1,10 +1,7 @@
-//! Packed frames: who reads them, and how many bytes of frames fit into a datagram after compression.
+//! Packed frames: how many bytes of frames fit into a datagram after compression.
 
-use crate::core::members::swim::Peers;
-use crate::model::{Generation, NodeKey};
 use crate::wire::Frame;
 use crate::wire::packed::{PACKED_BYTES_MAX, Packed};
-use std::collections::BTreeMap;
 
 /// Attempts to make a packed frame that fits. After that the caller sends plain frames.
 const TRIES: u32 = 3;
@@ -12,28 +9,6 @@ const TRIES: u32 = 3;
 const FIRST_FACTOR: f64 = 3.0;
 /// Share of the expected bytes that is packed, so that the next frame fits at the first attempt.
 const CAUTION: f64 = 0.95;
-
-/// The members that read packed frames, each with its generation: after a restart it may be an earlier release.
-///
-/// A member says so when it asks for records. Its node record cannot say it. If an upgrade changed that record, all
-/// members would pull the node's whole table again, and earlier releases would show only a part of it meanwhile.
-#[derive(Debug, Default)]
-pub(crate) struct PackedReaders(BTreeMap<NodeKey, Generation>);
-
-impl PackedReaders {
-    pub(crate) fn note(&mut self, member: NodeKey, generation: Generation) {
-        self.0.insert(member, generation);
-    }
-
-    pub(crate) fn forget(&mut self, member: NodeKey) {
-        self.0.remove(&member);
-    }
-
-    pub(crate) fn has(&self, member: NodeKey, peers: &Peers) -> bool {
-        let generation = || Some(peers.get(member)?.epoch.generation());
-        self.0.get(&member).is_some_and(|known| generation() == Some(*known))
-    }
-}
 
 /// Remembers how much smaller the last frames became.
 #[derive(Debug, Clone, Copy)]

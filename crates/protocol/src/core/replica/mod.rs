@@ -49,7 +49,7 @@ use crate::core::context::Cx;
 use crate::core::dissemination::{Age, NewRumour, Relays};
 use crate::core::event::Event;
 use crate::core::members::{MemberList, Peers};
-use crate::core::outbox::packing::{PackedReaders, Packing};
+use crate::core::outbox::packing::Packing;
 use crate::core::saved::RestoredCatalog;
 use crate::core::signal::Signal;
 use crate::core::stats::Stats;
@@ -76,7 +76,6 @@ pub(crate) struct Replica {
     answers: AnswerBudget,
     influx: Influx,
     relays: Relays,
-    packed_readers: PackedReaders,
     /// How much fits into packed answers.
     packing: Packing,
     /// The last epoch and incarnation of this node that need no further return mark, and since when one is due.
@@ -94,7 +93,6 @@ impl Replica {
             answers: AnswerBudget::new(&cx.config, cx.now),
             influx: Influx::new(cx.now),
             relays: Relays::default(),
-            packed_readers: PackedReaders::default(),
             packing: Packing::default(),
             marked: (Epoch::first_of(cx.own.generation()), 0),
             mark_due: None,
@@ -161,18 +159,7 @@ impl Replica {
             return;
         }
         let (dissemination, mut spread_cx) = self.lend_dissemination(members, cx);
-        dissemination.flush(members.need(), |key| self.reads_packed(key, members.peers()), &mut spread_cx);
-    }
-
-    fn reads_packed(&self, member: NodeKey, peers: &Peers) -> bool {
-        self.relays.position_of(member).is_some() || self.packed_readers.has(member, peers)
-    }
-
-    /// The member at `from` has shown that it reads packed frames.
-    pub(crate) fn note_packed_reader(&mut self, from: SocketAddr, peers: &Peers) {
-        if let Some((key, peer)) = peers.live_at(from).and_then(|key| Some((key, peers.get(key)?))) {
-            self.packed_readers.note(key, peer.epoch.generation());
-        }
+        dissemination.flush(members.need(), &mut spread_cx);
     }
 
     /// Handles records, with their ages if the sender gave them.
@@ -324,7 +311,6 @@ impl Replica {
         self.repair.finish_pull(key);
         self.touch(key, members);
         self.relays.update(key, None);
-        self.packed_readers.forget(key);
     }
 
     // ---- saved tables

@@ -196,21 +196,20 @@ impl Replica {
         for (peer, small, id, ask) in questions {
             let mut frames: Vec<Frame> = peers.live_at(peer).map(Frame::For).into_iter().collect();
             frames.extend(cx.out.datagrams.size_limit().filter(|_| small));
-            frames.extend(self.held(peer, &ask, peers, cx).map(Frame::Held));
+            frames.extend(self.held(&ask, cx).map(Frame::Held));
             frames.push(Frame::Ask(id, ask));
             cx.out.send(peer, &frames);
         }
     }
 
     /// What this agent has above the gaps in the tables that it asks for, so that the peer sends only what is
-    /// missing. An empty list says that this agent reads packed frames.
-    fn held(&self, peer: SocketAddr, ask: &Ask, peers: &Peers, cx: &Cx) -> Option<Vec<Held>> {
+    /// missing. An empty list is sent too, because the peer packs its answer only if the frame is present.
+    fn held(&self, ask: &Ask, cx: &Cx) -> Option<Vec<Held>> {
         let Ask::Records(wants) = ask else { return None };
         if !cx.config.packs_records() {
             return None;
         }
-        let reads_it = peers.live_at(peer).is_some_and(|key| self.reads_packed(key, peers));
-        let held = if reads_it { self.catalog.held(wants, HELD_BYTES_MAX) } else { Vec::new() };
+        let held = self.catalog.held(wants, HELD_BYTES_MAX);
         let has_any = held.iter().any(|held| !held.runs.is_empty());
         Some(if has_any { held } else { Vec::new() })
     }

@@ -39,11 +39,6 @@ impl Inbound {
     pub(crate) const fn join_sender(&self) -> JoinSender {
         JoinSender { addr: self.from, token: self.frames.join_token }
     }
-
-    /// Whether it shows that its sender reads packed frames.
-    pub(crate) const fn is_from_packed_reader(&self) -> bool {
-        self.frames.held.is_some() || self.frames.has_packed
-    }
 }
 
 /// The frames of one datagram. If a kind that has an `Option` here occurs several times, the last frame counts.
@@ -52,7 +47,7 @@ pub(crate) struct SortedFrames {
     pub(crate) members: MemberFrames,
     /// The ages of the records, or of the rows in an answer.
     pub(crate) ages: Vec<u32>,
-    /// What the sender has of the tables that it asks for or lists. `None` if it reads no packed answers.
+    /// What the sender has of the tables that it asks for or lists. Without this frame, the answer is not packed.
     pub(crate) held: Option<Vec<Held>>,
     pub(crate) branch: Option<Branch>,
     pub(crate) branch_ack: Option<BranchReceipt>,

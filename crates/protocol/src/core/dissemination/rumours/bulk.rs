@@ -37,30 +37,26 @@ impl BulkRumours {
         self.queue.next_due().map(|due| due.max(self.next_round))
     }
 
-    /// Removes the rumours of a round. Returns its datagrams of at most `max` bytes for each target. `readers` says of each
-    /// target whether it reads packed frames.
-    pub(super) fn take_round(&mut self, readers: &[bool], max: usize, now: Instant) -> Vec<Vec<Vec<u8>>> {
+    /// Removes the rumours of a round. Returns its datagrams of at most `max` bytes, which each of the `targets` gets.
+    pub(super) fn take_round(&mut self, targets: u32, max: usize, now: Instant) -> Vec<Vec<u8>> {
         self.next_round = now + BULK_GAP;
         let mut topics = self.queue.due(now, ROUND_MAX);
         // Members first, and the records of one owner together.
         topics.sort_unstable();
-        let [plain, packed] = [false, true].map(|packs| {
-            if readers.contains(&packs) { self.datagrams(&topics, packs, max, now) } else { Vec::new() }
-        });
-        let targets = readers.len() as u32;
+        let datagrams = self.datagrams(&topics, max, now);
         for topic in &topics {
             let rounds =
                 if matches!(topic, RumourTopic::Member(_)) || topic.is_member_record() { 2 } else { 1 };
             self.queue.sent(topic, targets, rounds * targets);
             self.queue.postpone(topic, now + REPEAT_AFTER);
         }
-        readers.iter().map(|packs| if *packs { packed.clone() } else { plain.clone() }).collect()
+        datagrams
     }
 
-    fn datagrams(&mut self, topics: &[RumourTopic], packs: bool, max: usize, now: Instant) -> Vec<Vec<u8>> {
+    fn datagrams(&mut self, topics: &[RumourTopic], max: usize, now: Instant) -> Vec<Vec<u8>> {
         // Receivers ignore members in a packed frame.
         let members = topics.partition_point(|topic| matches!(topic, RumourTopic::Member(_)));
-        let (mut plain, mut packable) = topics.split_at(if packs { members } else { topics.len() });
+        let (mut plain, mut packable) = topics.split_at(members);
         let mut datagrams = Vec::new();
         while !plain.is_empty() || !packable.is_empty() {
             let mut datagram = DatagramBuilder::new(self.cluster, max);

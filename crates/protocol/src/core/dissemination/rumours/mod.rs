@@ -452,14 +452,12 @@ impl Rumours {
     /// Returns the datagrams of the eager rounds that are due.
     ///
     /// `max_to` returns the largest size of a datagram that arrives at an address, in bytes before sealing.
-    /// `reads_packed` says whether a member reads packed frames.
     pub(crate) fn flush(
         &mut self,
         peers: &Peers,
         need: Need,
         now: Instant,
         max_to: &impl Fn(SocketAddr) -> usize,
-        reads_packed: &impl Fn(NodeKey) -> bool,
     ) -> Vec<Outgoing> {
         let mut out: Vec<Outgoing> = Vec::new();
         if self.next_deadline().is_none_or(|at| at > now) {
@@ -482,14 +480,14 @@ impl Rumours {
         let max =
             targets.iter().map(|(_, addr)| max_to(*addr)).min().unwrap_or(self.config.plain_bytes_max());
         if has_bulk_round {
-            let readers: Vec<bool> = targets.iter().map(|(key, _)| reads_packed(*key)).collect();
-            for ((_, to), datagrams) in targets.iter().zip(self.bulk.take_round(&readers, max, now)) {
-                out.extend(datagrams.into_iter().map(|bytes| Outgoing { to: *to, bytes }));
+            let datagrams = self.bulk.take_round(targets.len() as u32, max, now);
+            for (_, to) in &targets {
+                out.extend(datagrams.iter().map(|bytes| Outgoing { to: *to, bytes: bytes.clone() }));
             }
             self.spend(out.iter().map(|datagram| datagram.bytes.len()).sum());
         }
         if has_round {
-            out.extend(self.round(&targets, max, need, reads_packed, now));
+            out.extend(self.round(&targets, max, need, now));
         }
         out
     }
@@ -500,7 +498,6 @@ impl Rumours {
         targets: &[(NodeKey, SocketAddr)],
         max: usize,
         need: Need,
-        reads_packed: &impl Fn(NodeKey) -> bool,
         now: Instant,
     ) -> Vec<Outgoing> {
         let mut out = Vec::new();
@@ -520,9 +517,7 @@ impl Rumours {
         let mut due = due.each_ref().map(Vec::as_slice);
         // All targets get the same datagram. A few rumours fit into a plain one.
         let alone = if storm { &targets[..1] } else { targets };
-        let packs = self.config.packs_records()
-            && due[CATALOG].len() >= PACKED_MIN
-            && alone.iter().all(|(key, _)| reads_packed(*key));
+        let packs = self.config.packs_records() && due[CATALOG].len() >= PACKED_MIN;
         while self.bytes.refill(self.byte_rate, now) > 0.0 && due.iter().any(|topics| !topics.is_empty()) {
             let only_catalog = due.iter().enumerate().all(|(at, due)| at == CATALOG || due.is_empty());
             if packs

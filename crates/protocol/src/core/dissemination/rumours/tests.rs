@@ -122,8 +122,7 @@ fn accusation_never_overtakes_its_port_report() {
             }
 
             let mut accused = Vec::new();
-            for datagram in rumours.flush(&peers, Need { live: 50, factor: 1.0 }, now, &|_| 1_400, &|_| false)
-            {
+            for datagram in rumours.flush(&peers, Need { live: 50, factor: 1.0 }, now, &|_| 1_400) {
                 for frame in open(&datagram.bytes, ClusterHash::of("test"), 1_400).unwrap() {
                     match frame.unwrap() {
                         Frame::Accusations(charges) => accused.extend(charges.iter().map(|it| it.subject.0)),
