@@ -8,7 +8,7 @@ use crate::core::replica::catalog::Catalog;
 use crate::model::remote_drains::{DrainLedger, maintenance_id};
 use crate::model::{
     CheckId, CheckRecord, CheckStatus, Entry, EntryKey, Extensions, InstanceId, LocalCheck, ServiceRecord,
-    is_version_before, shorten_output, without_passwords,
+    shorten_output, without_passwords,
 };
 use crate::wire::large::{self, Split};
 use crate::wire::{crash_list, record, signature};
@@ -175,9 +175,8 @@ impl LocalRegistry {
     fn published_check(&self, id: &CheckId, check: &LocalCheck, catalog: &Catalog, cx: &Cx) -> CheckRecord {
         let mut record = check_record(id, check);
         record.status = self.registrations.damping.told(id, check.status);
-        // Only a critical check needs its removal delay. The first table after an upgrade must not have it, because members of
-        // release 3611a43 show only a part of a table that differs from the last run's.
-        if record.status != CheckStatus::Critical || is_version_before(cx.config.agent_version(), (0, 4)) {
+        // Only a critical check needs its removal delay.
+        if record.status != CheckStatus::Critical {
             record.extensions.clear();
         }
         if let Some((_, _, Entry::Check(known))) = catalog.entry(cx.own.key(), &EntryKey::Check(id.clone()))
