@@ -3,6 +3,7 @@
 mod impostor;
 mod outages;
 mod port_checks;
+mod publication;
 mod remote_drains;
 mod restarts;
 

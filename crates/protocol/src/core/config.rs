@@ -14,10 +14,6 @@ use crate::wire::seal::SEAL_BYTES;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What releases 3611a43 and 0663c49 both state as their version. It stands for agents without one, too: the simulator's,
-/// for example, whose datagrams must not depend on the build.
-pub const FIRST_VERSION: &str = "0.1.0";
-
 /// Why a configuration was refused: the key, the value, and what was expected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{key} = {value}: expected {want}")]
@@ -148,7 +144,7 @@ pub struct Config {
     is_transient: bool,
     gossips_only: bool,
     protection: Arc<Protection>,
-    /// `None` stands for [`FIRST_VERSION`].
+    /// `None` stands for the version of this package.
     agent_version: Option<Arc<str>>,
 }
 
@@ -281,9 +277,9 @@ impl Config {
         Self { agent_version: Some(Arc::from(version)), ..self }
     }
 
-    /// The version in the node's record.
+    /// The version in the node's record. The default has no build name, so that simulations do not depend on the build.
     pub fn agent_version(&self) -> &str {
-        self.agent_version.as_deref().unwrap_or(FIRST_VERSION)
+        self.agent_version.as_deref().unwrap_or(env!("CARGO_PKG_VERSION"))
     }
 
     /// The same configuration for a node that takes no part in trees, so that its whole cluster gossips. Simulations
