@@ -70,7 +70,7 @@ pub struct Doctor {
 }
 
 #[derive(serde::Deserialize)]
-pub(super) struct ReceivedDiagnostic {
+struct ReceivedDiagnostic {
     #[serde(flatten)]
     examination: Examination,
     #[serde(default)]
@@ -86,13 +86,6 @@ pub(super) struct ReceivedDiagnostic {
     restricts_changes: bool,
     #[serde(default)]
     warnings: Vec<String>,
-}
-
-impl ReceivedDiagnostic {
-    pub(super) fn has_hosts_to_join(&self) -> bool {
-        let mut programs = self.network.join_programs.iter();
-        !self.examination.joins.is_empty() || programs.any(|run| run.addresses != 1 || run.trouble.is_some())
-    }
 }
 
 #[derive(serde::Deserialize)]

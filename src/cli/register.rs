@@ -85,7 +85,9 @@ pub(super) async fn register(args: Register, output: &mut Output<'_>) -> Result<
     let known = unless_forbidden(client.local_services().await)?.remove(service.instance_id());
     let registration = client.register(service).await?;
     place.print_notes(registration.id(), &args.name, known.as_ref(), output);
-    place.print_warnings(&client, &args.name, output).await;
+    if !output.is_quiet() {
+ print_warning(&client, output);
+}
     if output.is_json() {
         let first =
             if bare || args.check_ttl.is_some() { CheckStatus::Passing } else { CheckStatus::Critical };

@@ -1,11 +1,8 @@
-//! Notes about the address and the name of a service that was just registered.
+//! Notes about the address of a service that was just registered.
 
-use crate::cli::status::agent_self;
 use crate::cli::support::args::Definition;
-use crate::client::{Client, Endpoint, ServiceInstance};
+use crate::client::{Endpoint, ServiceInstance};
 use crate::console::output::Output;
-use crate::model::{fault_in_dns, is_loopback};
-use crate::responses::loopback_warning;
 
 /// The address of an instance, as given on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,27 +20,6 @@ impl AddressArgument {
     fn shown(&self) -> String {
         let address = if self.address.is_empty() { "this node" } else { &self.address };
         if self.port == 0 { address.to_owned() } else { Endpoint::join(address, self.port) }
-    }
-
-    /// Prints the warnings about the registration of the service `name` at this address.
-    pub(in crate::cli) async fn print_warnings(&self, client: &Client, name: &str, output: &mut Output<'_>) {
-        if output.is_quiet() {
-            return;
-        }
-        let mut warnings = Vec::from_iter(client.take_warning());
-        // Agents before 0.5.0 send neither of these. The service is registered, so an error here is not reported.
-        let fault = fault_in_dns(name);
-        if warnings.is_empty()
-            && (fault.is_some() || is_loopback(&self.address))
-            && let Ok(agent) = agent_self(client).await
-        {
-            warnings.extend(agent.debug_config.dns.and(fault));
-            let node = agent.member.addr.parse().ok();
-            warnings.extend(node.and_then(|node| loopback_warning(&self.address, self.port, node)));
-        }
-        for warning in warnings {
-            output.error(format_args!("warning: {warning}"));
-        }
     }
 
     /// Reports that the registration replaced `known` with another address.

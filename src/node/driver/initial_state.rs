@@ -16,8 +16,6 @@ use crate::view::index_after;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Keeps the name under which operators filter these messages.
-const LOG: &str = "shoal::node::driver::start";
 
 pub(super) struct InitialState {
     pub(super) identity: Identity,
@@ -55,7 +53,6 @@ impl InitialState {
         let stranger = saved.as_ref().filter(|saved| !saved.is_of(node));
         if let Some(saved) = stranger {
             tracing::warn!(
-                target: LOG,
                 written_by = saved.node,
                 node = node.as_str(),
                 services = saved.services(),
@@ -65,7 +62,6 @@ impl InitialState {
         }
         if saved.as_ref().is_some_and(Saved::predates_boot) {
             tracing::info!(
-                target: LOG,
                 "the host was rebooted, so checks of its processes are critical until their next result"
             );
         }
@@ -108,7 +104,7 @@ impl InitialState {
             && (stranger.is_some() || plan.lineage == Lineage::OtherCluster)
             && drains.of_node(name.key()).next().is_some()
         {
-            tracing::warn!(target: LOG, former = %name, "remote drains do not follow this host to its new name or cluster");
+            tracing::warn!(former = %name, "remote drains do not follow this host to its new name or cluster");
         }
         let last_name = stranger.map(|saved| (saved.node.as_str(), saved.generation));
         let former = former::with_last(former_names.clone(), last_name, node);
@@ -174,7 +170,6 @@ impl InitialState {
             // A returning node starts anyway, because its registrations are needed now.
             Err(error) if self.last_generation.is_some() => {
                 tracing::error!(
-                    target: LOG,
                     %error,
                     "cannot write the state file; continuing with the saved state and refusing changes"
                 );
@@ -216,7 +211,7 @@ impl InitialState {
         }
         if let (Some(transition), Some(_)) = (&plan.transition, agent.accepts_former_until()) {
             let (former, until) = (transition.describe(), &transition.until);
-            tracing::warn!(target: LOG, former, %until, "datagrams of the former kind are accepted");
+            tracing::warn!(former, %until, "datagrams of the former kind are accepted");
         }
         agent
     }

@@ -4,8 +4,7 @@
 //!
 //! Every two seconds the node checks that its addresses still exist, by binding a socket to each and closing
 //! it. Interfaces are read only if an address is gone or a rule selected it.
-//! `core::Agent::move_to` then starts a new epoch at the new address, as a restart there would, so
-//! earlier releases follow as well.
+//! `core::Agent::move_to` then starts a new epoch at the new address, as a restart there would.
 
 mod aliases;
 mod watch;

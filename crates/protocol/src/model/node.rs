@@ -147,10 +147,3 @@ impl NodeRecord {
         }
     }
 }
-
-/// Whether the version in a node's record precedes the release with this major and minor number.
-#[doc(hidden)]
-pub fn is_version_before(version: &str, release: (u32, u32)) -> bool {
-    let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
-    numbers.next().flatten().zip(numbers.next().flatten()).is_some_and(|found| found < release)
-}

@@ -21,8 +21,6 @@ pub const ISSUED_MAX: usize = 256;
 pub const KEPT_MAX: usize = 1_024;
 /// The longest reason or author.
 pub const TEXT_BYTES_MAX: usize = 256;
-/// The first version that obeys remote drains.
-pub const OBEYED_SINCE: (u32, u32) = (0, 5);
 /// The name of a check that follows from a remote drain.
 pub const CHECK_NAME: &str = "Remote drain";
 /// The extension field that marks such a check.

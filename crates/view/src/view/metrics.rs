@@ -70,7 +70,7 @@ pub const METRICS: &[Metric] = &[
     gauge("shoal_catalog_state", "1", "1 for the catalog's current state, otherwise 0. Lookups can fail unless the state is `restored`, `complete` or `first_host`.").by(&["state"]),
     // Membership.
     gauge("shoal_members", "members", "Members by state, as this agent sees them.").by(&["state"]),
-    gauge("shoal_members_gossip_only", "members", "Live members that are too old for broadcast trees. While there are any, all changes spread by gossip, which sends about six times as many datagrams."),
+    gauge("shoal_members_gossip_only", "members", "Always 0."),
     gauge("shoal_members_held", "members", "Members that are flapping (repeatedly failing and recovering). Lookups prefer other members."),
     counter("shoal_probes_sent_total", "probes", "Probes started."),
     counter("shoal_probes_failed_total", "probes", "Probes that got no reply, either directly or through other members."),

@@ -354,13 +354,6 @@ impl View {
         Rtt::between(self.own, &a.member, &b.member)
     }
 
-    /// The names of the live members that are too old to relay along trees. While there are any, all changes are gossiped.
-    #[doc(hidden)]
-    pub fn gossip_only_members(&self) -> impl Iterator<Item = &str> {
-        let old = self.members().filter(|known| known.member.status.is_live() && !known.record.is_relay());
-        old.map(|known| known.record.name.as_str())
-    }
-
     /// Number of members in each state.
     pub fn member_counts(&self) -> MemberCounts {
         let mut counts = MemberCounts::default();

@@ -8,7 +8,6 @@ mod readiness;
 
 use crate::cli::register::print_warning;
 use crate::cli::run::Heartbeat;
-use crate::cli::support::address_notes::AddressArgument;
 use crate::client::{
     ClaimPhase, ClaimTerms, Claimant, Client, Error, ListenerOwner, Service, format_duration,
 };
@@ -92,8 +91,8 @@ impl Hold {
         };
         if let Some(why) = refused.filter(|_| hold.claimant.standing().is_none()) {
             output.note(format_args!("{} is not registered yet: {why}; retrying", hold.claimant.id()));
-        } else {
-            AddressArgument::of(&args.definition).print_warnings(&hold.client, &args.target, output).await;
+        } else if !output.is_quiet() {
+            print_warning(&hold.client, output);
         }
         Ok(hold)
     }
