@@ -130,7 +130,7 @@ fn readers_return_exactly_what_serves_after_any_three_faults() {
         }
         hosts.world.run_for(GAPS[1]);
         let mut agents = hosts.readers.iter().filter_map(|reader| hosts.world.agent(*reader));
-        is_reached |= agents.any(|agent| agent.inspect().is_reached(owner));
+        is_reached |= agents.any(|agent| agent.is_reached(owner));
 
         hosts.apply(Heal, 0);
         hosts.world.run_for(secs(30));

@@ -30,7 +30,7 @@ fn cost(world: &mut World, seconds: u64, action: impl FnOnce(&mut World)) -> u64
 
 fn assert_known_with_two_carriers(world: &World, hosts: &[HostId], drains: u64) {
     let agents = || hosts.iter().map(|host| world.agent(*host).expect("runs"));
-    assert!(agents().all(|agent| agent.inspect().drains().active().map(|(id, _)| id).eq(0..drains)));
+    assert!(agents().all(|agent| agent.drains().active().map(|(id, _)| id).eq(0..drains)));
     for key in (0..drains).map(remote_drain::key) {
         let carriers =
             agents().filter(|agent| agent.packed_entry(agent.identity().name.key(), &key).is_some());

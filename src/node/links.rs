@@ -116,7 +116,7 @@ impl NodeLinks {
         let mut answered = Vec::new();
         for waiting in std::mem::take(&mut self.waiting) {
             let read = self.links.read(&waiting.cluster, waiting.part.clone(), unix_ms, now);
-            let is_ready = agent.inspect().catalog_state().is_confirmed();
+            let is_ready = agent.catalog_state().is_confirmed();
             let exports_nothing =
                 || self.view.load().cluster(&waiting.cluster).is_some_and(|cluster| cluster.services == 0);
             let state = match self.links.catalog_state(&waiting.cluster, now) {

@@ -54,7 +54,7 @@ impl Hosts {
         let seen = Rc::clone(&ready);
         net.observer = Box::new(move |agent, now| {
             let (own, mut seen) = (agent.identity().addr.port(), seen.borrow_mut());
-            let is_ready = agent.inspect().catalog_state().is_confirmed();
+            let is_ready = agent.catalog_state().is_confirmed();
             assert!(is_ready || !seen.contains_key(&own), "n{own} was ready before");
             if is_ready && !seen.contains_key(&own) {
                 let has_all =
@@ -94,7 +94,7 @@ impl Hosts {
         self.ready.borrow_mut().remove(&n);
         self.programs_end.remove(&n);
         let boot = self.boots.remove(&n).expect("it has started");
-        Boot { remembered: agent.inspect().members_to_remember(), book: agent.address_book(), ..boot }
+        Boot { remembered: agent.members_to_remember(), book: agent.address_book(), ..boot }
     }
 
     fn run(&mut self, time: Duration) {
@@ -118,7 +118,7 @@ impl Hosts {
     }
 
     fn state(&self, n: u16) -> CatalogState {
-        self.net.agent(n).inspect().catalog_state()
+        self.net.agent(n).catalog_state()
     }
 
     fn are_ready(&self) -> bool {
@@ -163,11 +163,11 @@ fn agent_that_reaches_nobody_serves_what_it_knows_but_only_an_operator_completes
             hosts.run(time);
             assert_eq!(hosts.state(2), CatalogState::CutOff);
         }
-        let remembered = hosts.net.agent(2).inspect().members_to_remember();
+        let remembered = hosts.net.agent(2).members_to_remember();
         assert_eq!(remembered.len(), usize::from(is_returning), "the next run waits too");
         hosts.net.with(2, |agent, now| agent.handle_search(SearchInput::StopWaiting, now));
         assert_eq!(hosts.state(2), CatalogState::FirstHost);
-        assert_eq!(hosts.net.agent(2).inspect().members_to_remember(), []);
+        assert_eq!(hosts.net.agent(2).members_to_remember(), []);
     }
 }
 
@@ -196,7 +196,7 @@ fn missing_members_count_as_failed_sooner_if_most_have_responded() {
         (1..=back).zip(boots).for_each(|(n, boot)| hosts.start(n, boot));
         hosts.run(wait - SECOND);
         assert!((1..=back).all(|n| !hosts.state(n).is_confirmed()), "{back}");
-        assert_eq!(hosts.net.agent(1).inspect().missing_members().count(), usize::from(5 - back));
+        assert_eq!(hosts.net.agent(1).missing_members().count(), usize::from(5 - back));
         hosts.run(3 * SECOND);
         assert!(hosts.are_ready(), "{back}");
     }
@@ -388,10 +388,7 @@ fn member_that_cannot_return_is_not_waited_for() {
     net.agents.insert(addr(3), agent);
     net.run(2 * SECOND);
     assert!(net.see_each_other());
-    assert_eq!(
-        net.agent(1).inspect().members_to_remember(),
-        [RememberedMember { key: Some(key(2)), addr: addr(2) }]
-    );
+    assert_eq!(net.agent(1).members_to_remember(), [RememberedMember { key: Some(key(2)), addr: addr(2) }]);
 }
 
 #[test]

@@ -137,13 +137,11 @@ fn remembers_dropped_senders_with_the_reason() {
 fn random_loss_is_measured_with_more_questions_and_a_sound_path_gets_few() {
     let mut net = net(5, |_, _, _| false);
     examined(&mut net, 1, &[2, 3, 4, 5]);
-    assert!(
-        net.agent(1).inspect().link_samples().iter().all(|it| it.sent == [3, 3] && it.answered == it.sent)
-    );
+    assert!(net.agent(1).link_samples().iter().all(|it| it.sent == [3, 3] && it.answered == it.sent));
     let seen = std::cell::Cell::new(0_u32);
     net.lost = Box::new(move |_, to, _| to == addr(1) && seen.replace(seen.get() + 1).is_multiple_of(5));
     examined(&mut net, 1, &[2, 3, 4, 5]);
-    let samples = net.agent(1).inspect().link_samples();
+    let samples = net.agent(1).link_samples();
     let sent: u32 = samples.iter().flat_map(|it| it.sent).sum();
     let answered: u32 = samples.iter().flat_map(|it| it.answered).sum();
     assert!(sent == 4 * 48 && (145..=162).contains(&answered), "{samples:?}");
@@ -168,7 +166,7 @@ fn diagnostics_on_all_hosts_at_once_stay_within_the_rate_limit() {
         }
         net.run(Duration::from_secs(3));
         for by in 1..=hosts {
-            let samples = net.agent(by).inspect().link_samples();
+            let samples = net.agent(by).link_samples();
             assert!(samples.iter().all(|it| it.sent[0] >= 2 && it.answered == it.sent), "{samples:?}");
         }
     }

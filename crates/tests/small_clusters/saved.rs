@@ -34,12 +34,12 @@ fn successor(net: &Net, n: u16) -> Agent {
 
 impl SavedFile {
     fn new(net: &Net, of: u16) -> Self {
-        Self { of, changes: UnsavedChanges::new(net.agent(of).inspect(), false), records: Vec::new() }
+        Self { of, changes: UnsavedChanges::new(net.agent(of), false), records: Vec::new() }
     }
 
     fn save(&mut self, net: &mut Net) {
         let events = std::mem::take(&mut net.events);
-        let agent = net.agent(self.of).inspect();
+        let agent = net.agent(self.of);
         for (_, event) in events.into_iter().filter(|(at, _)| *at == addr(self.of)) {
             match event {
                 Event::MemberChanged(key) | Event::MemberRemoved(key) => self.changes.note(key, None, agent),
@@ -62,7 +62,7 @@ impl SavedFile {
         agent.handle_search(SearchInput::Begin { members: &members, has_names: false }, net.now);
         agent.handle_search(SearchInput::Restore(&saved), net.now);
         assert_eq!(agent.root_digest(), root, "peers learn nothing of it");
-        self.changes = UnsavedChanges::new(agent.inspect(), true);
+        self.changes = UnsavedChanges::new(&agent, true);
         net.agents.insert(addr(self.of), agent);
         net.drain(addr(self.of));
     }
@@ -89,7 +89,7 @@ fn next_run_shows_the_same_entries_and_then_catches_up() {
             net.run(Duration::from_millis(1 << rng.random_range(0..10)));
             file.save(&mut net);
             // A table without its member is shown to nobody.
-            let shows_all = (2..=3).all(|n| net.agent(1).inspect().shown_member(key(n)).is_some());
+            let shows_all = (2..=3).all(|n| net.agent(1).shown_member(key(n)).is_some());
             if shows_all && rng.random_ratio(1, 5) {
                 let before = entries(net.agent(1));
                 file.restart(&mut net);
@@ -123,7 +123,7 @@ fn restart_pulls_only_what_has_changed_even_if_the_owner_has_restarted_too() {
         }
         net.run(2 * SECOND);
         file.restart(&mut net);
-        net.until(SECOND, |net| net.agent(1).inspect().catalog_state().is_confirmed());
+        net.until(SECOND, |net| net.agent(1).catalog_state().is_confirmed());
         assert!(entries(net.agent(1)) == entries(net.agent(2)));
         let bytes = net.agent(1).stats().bytes_received;
         assert!(bytes < whole / 20, "round {round}: {bytes} of {whole} bytes");

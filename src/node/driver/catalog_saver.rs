@@ -34,7 +34,7 @@ impl CatalogSaver {
     pub(super) fn start(dir: PathBuf, extent: Option<CatalogExtent>, agent: &Agent) -> io::Result<Self> {
         Ok(Self {
             writer: CatalogWriter::start(dir, extent)?,
-            changes: extent.map(|_| UnsavedChanges::new(agent.inspect(), true)),
+            changes: extent.map(|_| UnsavedChanges::new(agent, true)),
             last_resorts: None,
             refilled_at: Instant::START,
             stamp_at: Instant::START,
@@ -52,7 +52,7 @@ impl CatalogSaver {
     /// A member has changed or was removed, or one of its entries has changed.
     pub(super) fn note(&mut self, key: NodeKey, entry: Option<&EntryKey>, agent: &Agent) {
         if let Some(changes) = &mut self.changes {
-            changes.note(key, entry, agent.inspect());
+            changes.note(key, entry, agent);
         }
     }
 
@@ -63,9 +63,8 @@ impl CatalogSaver {
 
     /// Call this at the end of each turn. `has_others` says whether readers see any other member.
     pub(super) fn save(&mut self, agent: &Agent, last_resorts: &LastResorts, has_others: bool, now: Instant) {
-        let inspection = agent.inspect();
         // The next run trusts a saved catalog, so an agent that is cut off must not leave one.
-        let is_whole = inspection.catalog_state().can_list() || inspection.saved_age(now).is_some();
+        let is_whole = agent.catalog_state().can_list() || agent.saved_age(now).is_some();
         if !is_whole || !has_others || agent.is_leaving() || !self.writer.has_room() {
             if self.changes.take().is_some() {
                 self.writer.discard();
@@ -75,7 +74,7 @@ impl CatalogSaver {
         let is_listing =
             if self.changes.is_some() { self.writer.poll_listing() } else { self.writer.is_idle() };
         if is_listing {
-            self.changes = Some(UnsavedChanges::new(inspection, false));
+            self.changes = Some(UnsavedChanges::new(agent, false));
             self.last_resorts = None;
         }
         let is_paused = now < self.write_from();
@@ -86,7 +85,7 @@ impl CatalogSaver {
         } else if !changes.is_pending() || is_paused {
             return;
         }
-        let records = changes.take(inspection, now);
+        let records = changes.take(agent, now);
         let last_resorts = match self.last_resorts.replace(Arc::clone(last_resorts)) {
             Some(saved) if Arc::ptr_eq(&saved, last_resorts) => None,
             _ => Some((Arc::clone(last_resorts), now.since_start())),
@@ -107,7 +106,7 @@ impl CatalogSaver {
         now: Instant,
     ) {
         if let Some(changes) = &mut self.changes {
-            changes.note_all(agent.inspect());
+            changes.note_all(agent);
         }
         self.expedite();
         self.save(agent, last_resorts, has_others, now);

@@ -161,7 +161,7 @@ fn sample(agent: &Agent, now: Instant) -> Vec<NodeKey> {
         agent.members().filter(|m| m.key != own && matches(m.status)).map(|m| m.key).collect()
     };
     let mut troubled = of(&|status| matches!(status, MemberStatus::Suspect | MemberStatus::Failed));
-    troubled.sort_by_cached_key(|key| agent.inspect().in_state_for(*key, now));
+    troubled.sort_by_cached_key(|key| agent.in_state_for(*key, now));
     let mut alive = of(&|status| status == MemberStatus::Alive);
     let first = troubled.len().min(SUBJECTS_MAX / 2);
     let room = (SUBJECTS_MAX - first).min(alive.len());
@@ -205,7 +205,7 @@ fn link_facts(link: &Link, agent: &Agent) -> LinkFacts {
 
 /// How many of the test datagrams to each of these members were answered.
 pub(super) fn path_samples(links: &[Link], agent: &Agent) -> Vec<PathSample> {
-    let samples = links.iter().zip(agent.inspect().link_samples()).map(|(link, sample)| {
+    let samples = links.iter().zip(agent.link_samples()).map(|(link, sample)| {
         let ([small_sent, large_sent], [small_answered, large_answered]) = (sample.sent, sample.answered);
         PathSample { node: name_of(link.key, agent), small_sent, small_answered, large_sent, large_answered }
     });

@@ -194,7 +194,7 @@ impl Driver {
         let farewell = Farewell::new(identity, config, switch.address_book, Some(switch.keyring), now);
         self.gateway.begin_farewell(farewell);
         // The view is empty again, so readers wait as they do after a start.
-        self.reporter.set_catalog_state(self.agent.inspect().catalog_state(), &self.agent, now);
+        self.reporter.set_catalog_state(self.agent.catalog_state(), &self.agent, now);
         self.discovery.start_over(now);
         // The protocol has forgotten the diagnostic, and will not finish it.
         if self.diagnostics.is_running() {
@@ -279,9 +279,8 @@ impl Driver {
             }
             Event::ProbeEnded(id) => self.checks.forget(&id),
             Event::PortCheckDue(check) => {
-                let is_reachable = self
-                    .gateway
-                    .reachability(agent.inspect().shown_member(check.node).map(|member| member.addr));
+                let is_reachable =
+                    self.gateway.reachability(agent.shown_member(check.node).map(|member| member.addr));
                 self.jobs.check_ports(check, is_reachable);
             }
             Event::GenerationRaised(generation) => {

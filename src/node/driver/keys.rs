@@ -29,16 +29,15 @@ impl KeyWatch {
     pub(super) fn publish(&mut self, agent: &Agent, data_dir: Option<&Path>, has_key_file: bool) {
         self.unreached.retain(|addr| agent.members().all(|member| member.addr != *addr));
         let ring = agent.keyring();
-        let awaited = ring.and_then(|ring| {
-            keys::unused_file(&agent.inspect().awaited_keys(), ring.primary().id(), data_dir)
-        });
+        let awaited =
+            ring.and_then(|ring| keys::unused_file(&agent.awaited_keys(), ring.primary().id(), data_dir));
         // A reload may have brought a key file.
         let holds = |note: &&StartNote| **note != StartNote::KeyringWithoutFile || !has_key_file;
         let notes = self.notes.iter().filter(holds).filter_map(|note| keys::warning(note, data_dir));
         self.status.store(Arc::new(KeyStatus {
             leaked: ring.into_iter().flat_map(|ring| ring.leaked()).map(|(id, _)| id).collect(),
             is_migration_open: agent.accepts_former_until().is_some(),
-            heard_as_changed: agent.inspect().heard_as_changed(),
+            heard_as_changed: agent.heard_as_changed(),
             unreached: self.unreached.clone(),
             warnings: awaited.into_iter().chain(notes).collect(),
         }));

@@ -192,7 +192,7 @@ impl Driver {
 
     fn fire_agent_timer(&mut self, now: Instant) {
         let Some((at, timer)) = self.agent.poll_timeout().filter(|(at, _)| *at <= now) else { return };
-        let late = if self.agent.inspect().is_loading() { Duration::ZERO } else { now.since(at) };
+        let late = if self.agent.is_loading() { Duration::ZERO } else { now.since(at) };
         self.reporter.count_timer(late);
         let stall = (late >= STALL).then_some(late);
         if stall.is_some() {
@@ -280,7 +280,7 @@ impl Driver {
             self.reporter.clusters_changed(clusters, briefly_silent);
         }
         // Only now, so that readers who wait for the catalog also find the linked clusters.
-        let state = self.agent.inspect().catalog_state();
+        let state = self.agent.catalog_state();
         if self.reporter.set_catalog_state(state, &self.agent, now) && state.is_ready() {
             self.reporter.expedite_status(now);
             self.storage.save_now(now);

@@ -239,7 +239,7 @@ impl StateReporter {
             return None;
         }
         self.others = self.addresses.len().saturating_sub(1);
-        self.shows_others = self.others > 0 || agent.inspect().restored_members().next().is_some();
+        self.shows_others = self.others > 0 || agent.restored_members().next().is_some();
         self.schedule.set_has_peers(self.shows_others);
         Some(self.addresses.values().flatten().copied().collect())
     }

@@ -163,11 +163,8 @@ impl BoundNode {
         reporter.set_clock(started_unix_ms);
         health_files.into_iter().for_each(|files| reporter.set_health_files(files));
         // Links appear in the view in the loop's first turn, and a reader can be faster than that.
-        let state = if setup.links.links.is_empty() {
-            agent.inspect().catalog_state()
-        } else {
-            CatalogState::Searching
-        };
+        let state =
+            if setup.links.links.is_empty() { agent.catalog_state() } else { CatalogState::Searching };
         reporter.set_catalog_state(state, &agent, now);
         if let Some(dir) = catalog_dir {
             reporter.set_saver(CatalogSaver::start(dir.to_owned(), extent, &agent)?);

@@ -179,7 +179,7 @@ impl StateKeeper {
 
     /// Schedules a write if the deadline of a migration has passed since the last call, and returns whether one has.
     pub(super) fn save_passed_deadline(&mut self, agent: &Agent, now: Instant) -> bool {
-        let passed = agent.inspect().passed_deadline();
+        let passed = agent.passed_deadline();
         let has_changed = std::mem::replace(&mut self.passed_deadline, passed) != passed;
         if has_changed {
             self.save_now(now);
@@ -189,7 +189,7 @@ impl StateKeeper {
 
     /// Schedules a write if the remote drains have changed since the last call, and logs how.
     pub(super) fn save_drains(&mut self, agent: &Agent, now: Instant) {
-        let drains = agent.inspect().drains();
+        let drains = agent.drains();
         let before = std::mem::replace(&mut self.drains, drains.clone());
         if before == *drains {
             return;

@@ -294,17 +294,17 @@ impl CommitQueue {
             let (before, after) = (agent.local().clone(), state.clone());
             Box::new(Tried { before, after, at: moment.now })
         });
-        let (address_book, members) = (agent.address_book(), agent.inspect().members_to_remember());
+        let (address_book, members) = (agent.address_book(), agent.members_to_remember());
         self.book_in_flight = address_book.iter().copied().chain(members.iter().map(|it| it.addr)).collect();
         writer.begin(WriteRequest {
             cluster: agent.identity().cluster.clone(),
             content: Content { author: agent.into(), local: state, address_book },
             moment,
             keyring: agent.keyring().cloned(),
-            passed_deadline: agent.inspect().passed_deadline(),
+            passed_deadline: agent.passed_deadline(),
             members,
             former_names: self.former_names.clone(),
-            drains: agent.inspect().drains().clone(),
+            drains: agent.drains().clone(),
             withdrawals: self.in_flight.iter().filter_map(PendingCommand::withdrawal).collect(),
             index_limit: self.index_limit,
             is_last: false,
@@ -372,10 +372,10 @@ impl CommitQueue {
             },
             moment: clock.moment(),
             keyring: agent.keyring().cloned(),
-            passed_deadline: agent.inspect().passed_deadline(),
-            members: agent.inspect().members_to_remember(),
+            passed_deadline: agent.passed_deadline(),
+            members: agent.members_to_remember(),
             former_names: self.former_names.clone(),
-            drains: agent.inspect().drains().clone(),
+            drains: agent.drains().clone(),
             withdrawals: Vec::new(),
             index_limit: self.index_limit,
             is_last: true,

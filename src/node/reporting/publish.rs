@@ -78,8 +78,8 @@ impl Publisher {
     }
 
     fn progress(&mut self, agent: &Agent, now: Instant) {
-        self.mirror.catalog_state(self.catalog_state, agent.inspect().missing_members().collect());
-        self.mirror.saved_age(agent.inspect().saved_age(now).map(millis));
+        self.mirror.catalog_state(self.catalog_state, agent.missing_members().collect());
+        self.mirror.saved_age(agent.saved_age(now).map(millis));
     }
 
     /// Updates the agent's own status.

@@ -36,7 +36,6 @@ mod deadline;
 pub mod diagnostics;
 mod dissemination;
 pub mod event;
-pub mod inspection;
 mod keys;
 mod lifecycle;
 pub mod local;

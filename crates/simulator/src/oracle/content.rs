@@ -40,7 +40,7 @@ pub(crate) struct EntryReader {
 
 impl EntryReader {
     pub(crate) fn all_shown(&mut self, agent: &Agent, owner: NodeKey) -> &ShownEntries {
-        let address = agent.inspect().table_address(owner);
+        let address = agent.table_address(owner);
         let (known, table) = self.tables.entry(owner).or_default();
         if *known != address {
             let shown = agent.entry_keys(owner).filter_map(|key| {

@@ -63,7 +63,7 @@ impl HostDisk {
         let membership = SavedMembership {
             keyring: agent.keyring().cloned(),
             cluster: Some(agent.identity().cluster.clone()),
-            passed_deadline: agent.inspect().passed_deadline(),
+            passed_deadline: agent.passed_deadline(),
             members: None,
         };
         Self { membership, book: agent.address_book(), generation: Some(agent.identity().generation) }
@@ -247,7 +247,7 @@ impl TwoClusters {
             let has_secret = ids.iter().any(|id| self.secret.contains(id));
             assert!(*n != LISTENER || !has_secret, "the listener has a new key\n{}", self.story());
             let started = self.engine.host(host_id(*n)).started;
-            for peer in agent.inspect().heard_as_changed().iter().map(SocketAddr::port) {
+            for peer in agent.heard_as_changed().iter().map(SocketAddr::port) {
                 let last = self.hosts[&peer].ran_as.get(&agent.identity().cluster);
                 let has_changed = last.is_some_and(|last| *last >= started);
                 assert!(has_changed, "n{n} reports n{peer} as changed\n{}", self.story());
@@ -406,7 +406,7 @@ fn unused_key_file_causes_no_outage_and_is_never_sent() {
     for n in [1, 3, 5] {
         world.start(n);
         world.pass(30);
-        assert_eq!(world.agent(n).inspect().awaited_keys(), [new.id()]);
+        assert_eq!(world.agent(n).awaited_keys(), [new.id()]);
         assert!([1, 3, 5].iter().all(|m| has_service(world.agent(n), *m, "own")));
     }
     // Nor does a reload of the same file send it.

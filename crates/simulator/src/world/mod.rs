@@ -548,7 +548,7 @@ impl World {
         let reap_after = node.spec.config.reap_after;
         if let Some(agent) = program.agent() {
             node.disk.book = agent.address_book();
-            node.disk.members = agent.inspect().members_to_remember();
+            node.disk.members = agent.members_to_remember();
         }
         node.stage = ProcessStage::Down;
         node.faulty |= end == End::Crash;

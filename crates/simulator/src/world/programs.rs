@@ -188,7 +188,7 @@ impl World {
 impl Agents for World {
     fn answering(&self, host: HostId) -> Option<&Agent> {
         let agent = self.agent(host).filter(|_| !self.is_paused(host) && !self.is_blocked(host))?;
-        agent.inspect().catalog_state().is_ready().then_some(agent)
+        agent.catalog_state().is_ready().then_some(agent)
     }
 
     fn withdraw_max(&self, host: HostId) -> u8 {

@@ -271,7 +271,7 @@ impl Links {
     /// Takes the names of the linked clusters from the agent's saved catalog, so that lookups there fail instead of being
     /// denied. Their services wait for a peer, because they may have become stale.
     pub fn restore(&mut self, agent: &Agent) {
-        for entry in agent.inspect().restored_members().flat_map(|owner| agent.entry_keys(owner)) {
+        for entry in agent.restored_members().flat_map(|owner| agent.entry_keys(owner)) {
             if let Some(LinkedKey::State(cluster)) = LinkedKey::of(&entry) {
                 self.announced.insert(cluster.to_string());
             }
@@ -484,7 +484,7 @@ impl Links {
         let host = self.host(agent);
         // The other side treats anything that a speaker lacks as deleted, but keeps its last state while the link is
         // silent. So no speaker is better than one with an incomplete catalog.
-        let is_settled = agent.inspect().catalog_state().is_confirmed()
+        let is_settled = agent.catalog_state().is_confirmed()
             && runs_for >= if host.is_up_to_date { ANNOUNCED_AFTER } else { SETTLED_AFTER };
         let candidates: Vec<(NodeKey, Speaker)> = self
             .entries
@@ -495,7 +495,7 @@ impl Links {
                 Some((owner, decode::<Speaker>(body).ok()?))
             })
             .collect();
-        if agent.inspect().saved_age(now).is_none() {
+        if agent.saved_age(now).is_none() {
             self.announced.clear();
         }
         self.announced.extend(candidates.iter().flat_map(|(_, speaker)| &speaker.clusters).cloned());

@@ -378,7 +378,7 @@ impl Pool {
             return self.referrer.answer(from, bytes, &self.speakers, now);
         };
         agent.handle_datagram(from, bytes, now);
-        if agent.inspect().last_heard() == Some(now) && !self.local_candidates.contains(&from) {
+        if agent.last_heard() == Some(now) && !self.local_candidates.contains(&from) {
             self.heard_at = Some(now);
         }
         self.drain_events();

@@ -73,11 +73,11 @@ impl Mirror {
     /// Copies the complete state.
     pub fn everything(&mut self, agent: &Agent) {
         for member in agent.members() {
-            let troubles = agent.inspect().port_troubles(member.key);
+            let troubles = agent.port_troubles(member.key);
             self.builder.set_checked_member(member, Duration::ZERO, troubles);
         }
         let mut restored = BTreeSet::new();
-        for key in agent.inspect().restored_members() {
+        for key in agent.restored_members() {
             self.member(agent, key);
             restored.insert(key);
         }
@@ -98,12 +98,8 @@ impl Mirror {
 
     /// Copies a new or changed member.
     pub fn member(&mut self, agent: &Agent, key: NodeKey) {
-        if let Some(member) = agent.inspect().shown_member(key) {
-            self.builder.set_checked_member(
-                member,
-                agent.inspect().earlier_absence(key),
-                agent.inspect().port_troubles(key),
-            );
+        if let Some(member) = agent.shown_member(key) {
+            self.builder.set_checked_member(member, agent.earlier_absence(key), agent.port_troubles(key));
             self.dirty = true;
         }
     }
@@ -185,7 +181,7 @@ impl Mirror {
                 self.forget_verdict(&place);
                 let crashes =
                     agent.packed_entry(owner, &crash_list::key()).and_then(|(_, _, entry)| entry.raw_body());
-                match agent.inspect().generation_without(owner, &EntryKey::Service(id.clone())) {
+                match agent.generation_without(owner, &EntryKey::Service(id.clone())) {
                     _ if crashes.is_some_and(|list| crash_list::contains(list, id.as_str())) => {
                         self.builder.remove_crashed(owner, id)
                     }
@@ -273,7 +269,7 @@ impl Mirror {
 
     /// Notes which tables of the saved catalog are current by now. Call this after all of the agent's events have been copied.
     pub fn confirm_saved_tables(&mut self, agent: &Agent) {
-        self.dirty |= self.builder.confirm_hosts(&|key| agent.inspect().has_current_table(key));
+        self.dirty |= self.builder.confirm_hosts(&|key| agent.has_current_table(key));
     }
 
     /// See [`ViewBuilder::set_saved_age`].

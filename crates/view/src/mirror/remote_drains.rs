@@ -16,7 +16,7 @@ use std::sync::Arc;
 impl Mirror {
     /// Updates the hosts whose drains have changed.
     pub(super) fn follow_drains(&mut self, agent: &Agent) {
-        let drains = agent.inspect().drains();
+        let drains = agent.drains();
         let before = std::mem::replace(&mut self.drains, drains.clone());
         let changed = drains.changed_since(&before).into_iter();
         for owner in changed.map(|(_, drain)| drain.node.key()).collect::<BTreeSet<_>>() {
@@ -32,18 +32,18 @@ impl Mirror {
                 self.set_local(agent);
             }
         }
-        self.builder.set_drains(drains.clone(), agent.inspect().unshared_drains().collect());
+        self.builder.set_drains(drains.clone(), agent.unshared_drains().collect());
     }
 
     /// The ID of the instance's maintenance check, if its host has any drain.
     pub(super) fn possible_drain(agent: &Agent, owner: NodeKey, id: &InstanceId) -> Option<CheckId> {
-        agent.inspect().drains().of_node(owner).next()?;
+        agent.drains().of_node(owner).next()?;
         Some(maintenance_id(Some(id)))
     }
 
     /// The check `id`, if a drain calls for it. Also keeps this host's checks for [`Self::set_local`].
     pub(super) fn drain_check(&mut self, agent: &Agent, owner: NodeKey, id: &CheckId) -> Option<PackedCheck> {
-        let check = agent.inspect().drains().check(owner, id, &|instance| {
+        let check = agent.drains().check(owner, id, &|instance| {
             let (_, _, entry) = agent.packed_entry(owner, &EntryKey::Service(instance.clone()))?;
             Some(crate::wire::record::unpack_service(entry)?.name().to_owned())
         });

@@ -65,8 +65,7 @@ struct CatalogBlock<Records> {
 
 impl CatalogStamp {
     pub(in crate::node) fn new(agent: &Agent, now: Instant) -> Self {
-        let inspection = agent.inspect();
-        let unheard_for = now.since(inspection.last_heard().unwrap_or(Instant::START));
+        let unheard_for = now.since(agent.last_heard().unwrap_or(Instant::START));
         Self {
             extent: CatalogExtent::default(),
             node: node_hash(&agent.identity().cluster, agent.identity()),
@@ -75,7 +74,7 @@ impl CatalogStamp {
             generation: agent.identity().generation,
             uptime: edge::uptime(),
             unix_time: edge::unix_time(),
-            age: inspection.saved_age(now).unwrap_or(unheard_for),
+            age: agent.saved_age(now).unwrap_or(unheard_for),
         }
     }
 }

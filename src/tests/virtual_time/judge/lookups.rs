@@ -322,9 +322,8 @@ impl LookupJudge {
         if view.catalog_state().is_ready() {
             run.ready_at.get_or_insert_with(now);
         }
-        let is_restored = |owner: &HostId| {
-            agent.inspect().restored_members().any(|key| key == self.nodes[owner.index()].name.key())
-        };
+        let is_restored =
+            |owner: &HostId| agent.restored_members().any(|key| key == self.nodes[owner.index()].name.key());
         for owner in std::mem::replace(&mut run.restored, self.hosts().filter(is_restored).collect()) {
             self.faults.note_first_copy(host.id, owner, instant());
         }

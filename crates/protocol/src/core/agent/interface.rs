@@ -6,7 +6,6 @@ use crate::core::Event;
 use crate::core::callers::CallerExchange;
 use crate::core::config::Effective;
 use crate::core::context::Cx;
-use crate::core::inspection::Inspection;
 use crate::core::keys::KeyEvidence;
 use crate::core::keys::Keys;
 use crate::core::lifecycle::{self, Identity, Lifecycle, Phase, SearchInput};
@@ -443,7 +442,7 @@ impl Agent {
 
     // ---- remote drains
 
-    /// Begins or ends a remote drain. Save [`Inspection::drains`] whenever it changes.
+    /// Begins or ends a remote drain. Save [`Self::drains`] whenever it changes.
     pub fn issue_drain(&mut self, id: DrainId, state: &DrainState, now: Instant) -> Result<(), LocalError> {
         self.input(now, |Self { drains, registry, replica, members, cx, .. }| {
             drains.issue(id, state, registry, &mut replica.own_table(members), cx)
@@ -537,7 +536,7 @@ impl Agent {
         self.lifecycle.poll_program(&self.cx)
     }
 
-    /// Handles news about the search for peers, from which [`Inspection::catalog_state`] follows.
+    /// Handles news about the search for peers, from which [`Self::catalog_state`] follows.
     pub fn handle_search(&mut self, input: SearchInput<'_>, now: Instant) {
         self.input(now, |it| it.with_lifecycle(|it, lower, cx| it.handle_search(input, lower, cx)));
     }
@@ -571,21 +570,6 @@ impl Agent {
     /// over; end the process then.
     pub fn announce_restart(&mut self, now: Instant) {
         self.input(now, |it| it.with_lifecycle(Lifecycle::announce_restart));
-    }
-
-    /// Details of the parts, for other packages of Shoal.
-    pub fn inspect(&self) -> Inspection<'_> {
-        let Self { cx, keys, members, replica, lifecycle, link_tests, .. } = self;
-        Inspection {
-            cx,
-            keys,
-            members,
-            replica,
-            bootstrap: lifecycle.bootstrap(),
-            link_tests,
-            proofs: self.transport.proofs(),
-            drains: &self.drains,
-        }
     }
 
     /// The probes of random members that got a direct answer, and how many of them needed a further ping.

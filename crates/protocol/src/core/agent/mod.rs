@@ -4,6 +4,7 @@
 //! agent itself decides only which frames apply in which phase, and which work waits when its timers are late.
 
 mod dispatch;
+mod inspection;
 mod interface;
 
 use super::callers::CallerSurveys;
@@ -172,7 +173,7 @@ impl Agent {
             old.entry_keys(owner).for_each(|key| out.emit(Event::EntryChanged(owner, key)));
         }
         old.members().filter(|it| it.key != own).for_each(|it| out.emit(Event::MemberRemoved(it.key)));
-        old.inspect().restored_members().for_each(|key| out.emit(Event::MemberRemoved(key)));
+        old.restored_members().for_each(|key| out.emit(Event::MemberRemoved(key)));
         out.emit(Event::MemberChanged(own));
         let former = old.replica.catalog();
         self.input(now, |it| it.with_registry(|registry, table, cx| registry.carry_over(former, table, cx)));

@@ -2,7 +2,7 @@
 //! thread that writes them.
 
 use super::{SavedMember, SavedRecord};
-use crate::core::inspection::Inspection;
+use crate::core::Agent;
 use crate::model::{EntryKey, Generation, Instant, NodeKey, PackedEntry, Version};
 use crate::wire::frame::{Body, Item};
 use crate::wire::record;
@@ -42,10 +42,10 @@ pub struct UnsavedChanges {
 
 impl UnsavedChanges {
     /// For an empty file, or with `is_restored` for the file that `agent` has just been restored from.
-    pub fn new(agent: Inspection<'_>, is_restored: bool) -> Self {
+    pub fn new(agent: &Agent, is_restored: bool) -> Self {
         let mut changes = Self::default();
         if is_restored {
-            for (key, table) in agent.replica.catalog().owners() {
+            for (key, table) in agent.catalog().owners() {
                 let head = table.saved_head(key);
                 let numbered_in = head.digest.map(|_| head.generation);
                 changes.saved.insert(key, SavedNode { member: None, has_table: true, numbered_in });
@@ -61,30 +61,30 @@ impl UnsavedChanges {
     }
 
     /// Has every member and the head of every table looked at.
-    pub fn note_all(&mut self, agent: Inspection<'_>) {
-        let peers = agent.members.peers().iter().map(|(key, _)| key);
+    pub fn note_all(&mut self, agent: &Agent) {
+        let peers = agent.peers().iter().map(|(key, _)| key);
         for key in peers.chain(agent.restored_members()) {
             self.changed.entry(key).or_default();
         }
     }
 
     /// A member has changed or was removed, or one of its entries has changed.
-    pub fn note(&mut self, key: NodeKey, entry: Option<&EntryKey>, agent: Inspection<'_>) {
-        if key != agent.cx.own.key() {
+    pub fn note(&mut self, key: NodeKey, entry: Option<&EntryKey>, agent: &Agent) {
+        if key != agent.identity().name.key() {
             self.changed.entry(key).or_default().extend(entry.cloned());
         }
     }
 
     /// Returns the records that bring the file up to date.
-    pub fn take(&mut self, agent: Inspection<'_>, now: Instant) -> Vec<SavedRecord<UnsavedEntry>> {
+    pub fn take(&mut self, agent: &Agent, now: Instant) -> Vec<SavedRecord<UnsavedEntry>> {
         let mut records = Vec::new();
         for key in &self.incomplete {
             self.changed.entry(*key).or_default();
         }
         for (key, entries) in std::mem::take(&mut self.changed) {
             let was_incomplete = self.incomplete.remove(&key);
-            let table = agent.replica.catalog().owner(key);
-            let member = agent.members.to_save(key, agent.proofs, agent.cx, now);
+            let table = agent.catalog().owner(key);
+            let member = agent.member_to_save(key, now);
             let is_lost = |saved: &SavedNode| member.is_none() || (saved.has_table && table.is_none());
             if self.saved.get(&key).is_some_and(is_lost) {
                 self.saved.remove(&key);
