@@ -332,7 +332,7 @@ impl FuzzWorld {
             match event {
                 None => break,
                 Some(Event::NameTaken { .. }) => self.stopped = true,
-                Some(Event::ProbeDue { id, number, .. }) => drop(self.runs.insert((id, number))),
+                Some(Event::CheckDue { id, number, .. }) => drop(self.runs.insert((id, number))),
                 Some(_) => {}
             }
         }

@@ -53,9 +53,9 @@ impl Trace {
             Event::EntryChanged(owner, key) => (3_u8, owner, key).hash(&mut self.hash),
             Event::UserEventHeard(event) => (5_u8, event.id.0).hash(&mut self.hash),
             Event::LocalChanged
-            | Event::ProbeDue { .. }
+            | Event::CheckDue { .. }
             | Event::PortCheckDue(_)
-            | Event::ProbeEnded(_)
+            | Event::CheckEnded(_)
             | Event::GenerationRaised(_)
             | Event::KeyringChanged
             | Event::KeyMissing(_)

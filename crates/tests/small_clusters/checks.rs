@@ -45,7 +45,7 @@ fn apply(net: &mut Net, command: &LocalCommand) {
 fn answer(net: &mut Net, status: CheckStatus) -> usize {
     let mut runs = Vec::new();
     for (_, event) in std::mem::take(&mut net.events) {
-        if let Event::ProbeDue { id, number, .. } = event {
+        if let Event::CheckDue { id, number, .. } = event {
             runs.push((id, number));
         }
     }
@@ -423,7 +423,7 @@ fn last_result_stands_for_a_minute_unless_the_instance_needs_its_checks() {
             for _ in 0..rng.random_range(20..120) {
                 net.run(Duration::from_secs(1));
                 for (_, event) in std::mem::take(&mut net.events) {
-                    let Event::ProbeDue { id, number, .. } = event else { continue };
+                    let Event::CheckDue { id, number, .. } = event else { continue };
                     first_skip.get_or_insert(net.now);
                     net.with(1, |agent, now| {
                         agent.handle_trouble(AgentTrouble::CheckNotRun(&id, number, "no files"), now)

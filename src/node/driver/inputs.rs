@@ -271,13 +271,13 @@ impl Driver {
                     reporter.user_event(&event);
                 }
             }
-            Event::ProbeDue { id, number, probe } => {
-                if let Err(Finding { status, output }) = self.checks.start(&id, number, probe, agent) {
+            Event::CheckDue { id, number, check } => {
+                if let Err(Finding { status, output }) = self.checks.start(&id, number, check, agent) {
                     agent.handle_finding(&id, number, status, &output, now);
                     reporter.local_changed(agent);
                 }
             }
-            Event::ProbeEnded(id) => self.checks.forget(&id),
+            Event::CheckEnded(id) => self.checks.forget(&id),
             Event::PortCheckDue(check) => {
                 let is_reachable =
                     self.gateway.reachability(agent.shown_member(check.node).map(|member| member.addr));

@@ -22,24 +22,24 @@ pub enum Event {
     /// [`Agent::local`](crate::core::Agent::local) changed, for example because a TTL expired or a heartbeat
     /// changed a status. Save it soon.
     LocalChanged,
-    /// A health check is due to run; it is no SWIM probe.
+    /// A health check is due to run.
     ///
     /// Return the result to [`Agent::handle_finding`](crate::core::Agent::handle_finding),
     /// whatever it is.
-    ProbeDue {
+    CheckDue {
         /// The check.
         id: CheckId,
         /// The number of this run.
         number: u64,
         /// What to run.
-        probe: Arc<ActiveCheck>,
+        check: Arc<ActiveCheck>,
     },
     /// Connect to these ports of a node whose agent does not answer. Return what accepted a connection to
     /// [`Agent::handle_port_signs`](crate::core::Agent::handle_port_signs).
     PortCheckDue(PortCheck),
     /// A check that has run was deregistered or replaced. End its current run, and the processes that the
     /// last one may have left behind.
-    ProbeEnded(CheckId),
+    CheckEnded(CheckId),
     /// This agent received a user event for the first time. The caller decides whether it is meant for this
     /// node.
     UserEventHeard(Arc<UserEvent>),

@@ -30,9 +30,9 @@ impl Oracle {
             | Event::KeyringChanged
             | Event::KeyMissing(_)
             | Event::UserEventHeard(_)
-            | Event::ProbeDue { .. }
+            | Event::CheckDue { .. }
             | Event::PortCheckDue(_)
-            | Event::ProbeEnded(_)
+            | Event::CheckEnded(_)
             | Event::Examined(_)
             | Event::FailureAwaited { .. }
             | Event::Joined { .. }

@@ -244,14 +244,14 @@ impl World {
                 self.name_moved(host);
             }
             Event::PortCheckDue(check) => self.check_ports(host, check),
-            Event::ProbeDue { id, number, .. } => {
+            Event::CheckDue { id, number, .. } => {
                 if let Some(application) = &mut node.application {
                     application.handle_check_due(id, *number);
                 }
             }
             Event::UserEventHeard(_) => self.note_event(host, event),
             Event::EntryChanged(..)
-            | Event::ProbeEnded(_)
+            | Event::CheckEnded(_)
             | Event::JoinRetried { .. }
             | Event::KeyMissing(_)
             | Event::Examined(_)

@@ -324,8 +324,8 @@ impl HolderDay {
         let end = self.now + time;
         loop {
             while let Some(event) = self.agent.poll_event() {
-                let Event::ProbeDue { id, number, probe } = event else { continue };
-                let CheckTarget::Tcp { address, .. } = &probe.target else { panic!("only TCP checks exist") };
+                let Event::CheckDue { id, number, check } = event else { continue };
+                let CheckTarget::Tcp { address, .. } = &check.target else { panic!("only TCP checks exist") };
                 let port = address.rsplit(':').next().and_then(|port| port.parse().ok()).expect("has a port");
                 let status = if self.listens(port) { CheckStatus::Passing } else { CheckStatus::Critical };
                 self.agent.handle_finding(&id, number, status, "", self.now);

@@ -373,7 +373,7 @@ impl Agent {
         is_current
     }
 
-    /// Handles the result of a check run that [`Event::ProbeDue`] asked for.
+    /// Handles the result of a check run that [`Event::CheckDue`] asked for.
     pub fn handle_finding(
         &mut self,
         id: &CheckId,

@@ -43,7 +43,7 @@ const SKIPPED_PAUSE_MAX: Duration = Duration::from_secs(5);
 pub(super) struct DueCheck {
     pub(super) id: CheckId,
     pub(super) number: u64,
-    pub(super) probe: Arc<ActiveCheck>,
+    pub(super) check: Arc<ActiveCheck>,
 }
 
 #[derive(Debug)]
@@ -219,7 +219,7 @@ impl Schedule {
         scheduled.began = now;
         scheduled.is_first = scheduled.number == 0;
         scheduled.number = self.begun;
-        Some(DueCheck { id, number: self.begun, probe: Arc::clone(&scheduled.probe) })
+        Some(DueCheck { id, number: self.begun, check: Arc::clone(&scheduled.probe) })
     }
 
     /// Ends a run that counts neither as a success nor as a failure. Returns false if it has to be passed to [`Self::end`].

@@ -41,7 +41,7 @@ pub(crate) struct LocalRegistry {
     drains: DrainLedger,
 }
 
-/// The result of a check run; see [`Event::ProbeDue`].
+/// The result of a check run; see [`Event::CheckDue`].
 #[derive(Clone, Copy)]
 pub(crate) struct RunResult<'a> {
     pub(crate) id: &'a CheckId,
@@ -137,7 +137,7 @@ impl LocalRegistry {
     pub(crate) fn set(&mut self, after: LocalState, table: &mut OwnTable<'_>, cx: &mut Cx) {
         let changes = self.registrations.replace(after, &cx.config, cx.now);
         for id in changes.ended_runs {
-            cx.out.emit(Event::ProbeEnded(id));
+            cx.out.emit(Event::CheckEnded(id));
         }
         if changes.entries.is_empty() && !changes.has_new_facts {
             return;
@@ -230,8 +230,8 @@ impl LocalRegistry {
                 self.registrations.outdated_outputs.note(&id, true, now);
             }
         }
-        while let Some(DueCheck { id, number, probe }) = self.registrations.schedule.begin(now) {
-            cx.out.emit(Event::ProbeDue { id, number, probe });
+        while let Some(DueCheck { id, number, check }) = self.registrations.schedule.begin(now) {
+            cx.out.emit(Event::CheckDue { id, number, check });
         }
         if let Some(after) = self.registrations.expired(now) {
             self.set(after, table, cx);
