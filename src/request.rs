@@ -5,8 +5,7 @@ use crate::model::protection::Protection;
 use crate::model::remote_drains::{DrainId, DrainState};
 use crate::model::{
     ClaimResponse, ClusterPart, Examination, HolderCommand, HolderError, KeyId, KeyringCommand, KeyringError,
-    LinkCounts, LocalCommand, LocalError, NetworkFacts, NodeName, UserEvent, UserEventContent,
-    UserEventError, ValueKey,
+    LinkCounts, LocalCommand, LocalError, NodeName, UserEvent, UserEventContent, UserEventError, ValueKey,
 };
 use crate::view::ViewReader;
 use bytes::Bytes;
@@ -131,9 +130,6 @@ pub(crate) enum HolderRefusal {
     Rules(HolderError),
     Request(RequestError),
 }
-
-/// The rest of the diagnostic whose [`Examination`] was sent last.
-pub(crate) type SharedNetworkFacts = Arc<arc_swap::ArcSwap<NetworkFacts>>;
 
 /// What the loop tells the API about its keys, beyond the view's exhaustive status.
 pub(crate) type SharedKeyStatus = Arc<arc_swap::ArcSwap<KeyStatus>>;

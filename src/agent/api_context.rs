@@ -50,7 +50,6 @@ pub(super) fn api_context(
         logs: live.log.as_ref().map(LogControl::feed),
         access: Arc::clone(&live.access),
         key_status: Arc::clone(&node.key_status),
-        network_facts: node.network_facts(),
         reloaded: Arc::clone(&live.reloaded),
         history: live.history.clone().map(HistoryReader::new),
         callers,

@@ -44,7 +44,7 @@ use crate::callers::{CallerRecorder, CallerSurveyor};
 use crate::clusters::ClusterReader;
 use crate::model::{NodeId, NodeName};
 use crate::pools::{FairPool, PoolMeters, PoolName};
-use crate::request::{Request, SharedKeyStatus, SharedNetworkFacts};
+use crate::request::{Request, SharedKeyStatus};
 use crate::view::{Exposition, ViewReader};
 use access::Access;
 use arc_swap::ArcSwap;
@@ -133,7 +133,6 @@ pub(crate) struct Context {
     pub(crate) logs: Option<LogFeed>,
     pub(crate) access: Arc<Access>,
     pub(crate) key_status: SharedKeyStatus,
-    pub(crate) network_facts: SharedNetworkFacts,
     pub(crate) reloaded: Arc<ReloadedParts>,
     /// `None` if the history is off.
     pub(crate) history: Option<HistoryReader>,

@@ -328,7 +328,6 @@ impl World {
             logs: Some(logs.clone()),
             access,
             key_status: Arc::default(),
-            network_facts: Arc::default(),
             reloaded: Arc::default(),
             history: Some(HistoryReader::new(stored)),
             // A survey needs gossip.

@@ -20,7 +20,7 @@ use crate::doctor::key_census::KeyCensus;
 use crate::doctor::loopback;
 use crate::doctor::offline;
 use crate::doctor::resolver::ResolverFacts;
-use crate::model::{Examination, NetworkFacts, RestartForecast};
+use crate::model::{Examination, RestartForecast};
 use crate::screen::wrap_options;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -74,8 +74,6 @@ struct ReceivedDiagnostic {
     #[serde(flatten)]
     examination: Examination,
     #[serde(default)]
-    network: NetworkFacts,
-    #[serde(default)]
     certificate_defects: Vec<String>,
     #[serde(default)]
     consul_servers: Vec<ConsulServerFacts>,
@@ -114,7 +112,6 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         .finish();
     let ReceivedDiagnostic {
         examination,
-        network,
         certificate_defects,
         consul_servers,
         restart,
@@ -148,7 +145,6 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
             })
             .unwrap_or_default(),
         missing_members: status.missing_members,
-        network,
         certificate_defects,
         consul_servers,
         is_about_one_node: args.node.is_some(),

@@ -38,7 +38,7 @@ mod xds;
 
 use super::finding::DoctorReport;
 use crate::client::{Key, Member};
-use crate::model::{ClusterLink, Examination, HealthReport, MemberStatus, NetworkFacts, RestartForecast};
+use crate::model::{ClusterLink, Examination, HealthReport, MemberStatus, RestartForecast};
 pub(crate) use consul::ConsulServerFacts;
 pub(crate) use local::judge_this_host;
 pub(crate) use pools::PoolFacts;
@@ -58,7 +58,6 @@ pub(crate) struct SocketPermissions {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Facts {
     pub(crate) examination: Examination,
-    pub(crate) network: NetworkFacts,
     /// Whether the user has asked about the path to one member.
     pub(crate) is_about_one_node: bool,
     pub(crate) catalog_state: crate::model::CatalogState,

@@ -3,6 +3,7 @@
 //!
 //! These types hold observations only. `shoal doctor` draws the conclusions.
 
+use crate::NetworkFacts;
 use serde::{Deserialize, Serialize};
 
 /// The complete diagnostic.
@@ -51,6 +52,8 @@ pub struct Examination {
     pub moved_from: Option<String>,
     /// Which datagrams the agent accepts during a change of name or key, and until when, in words.
     pub accepts_former: Option<String>,
+    /// Loss, refused sends, join programs and registrars.
+    pub network: NetworkFacts,
 }
 
 /// A join address that does not answer.

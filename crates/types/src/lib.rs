@@ -13,6 +13,8 @@ mod health;
 #[cfg(feature = "admin")]
 mod key;
 mod member_status;
+#[cfg(feature = "admin")]
+mod network_facts;
 mod on_agent_failure;
 mod preference;
 mod text;
@@ -33,6 +35,8 @@ pub use health::{Health, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 #[cfg(feature = "admin")]
 pub use key::{KEY_BYTES, KEY_WANT, KeyId, KeyMaterial};
 pub use member_status::MemberStatus;
+#[cfg(feature = "admin")]
+pub use network_facts::{JoinProgramFacts, NetworkFacts, PathSample, RefusedSend, RegistrarFacts};
 pub use on_agent_failure::OnAgentFailure;
 pub use preference::{ALL_INSTANCES_KEY, PRIORITY_KEY, SINGLE_WRITER_KEY};
 pub use text::unquoted;

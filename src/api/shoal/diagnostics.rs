@@ -10,7 +10,7 @@ use crate::api::call::reply::{Failure, HandlerResult, json};
 use crate::api::consul::forward::ServerDiagnosis;
 use crate::edge::task;
 use crate::model::EntryKey;
-use crate::model::{Examination, NetworkFacts, RestartForecast};
+use crate::model::{Examination, RestartForecast};
 use crate::request::Request;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
@@ -22,7 +22,6 @@ pub(crate) type ForecastRestart = Arc<dyn Fn() -> BoxFuture<'static, RestartFore
 struct WholeDiagnostic<'a> {
     #[serde(flatten)]
     examination: &'a Examination,
-    network: &'a NetworkFacts,
     certificate_defects: Vec<String>,
     consul_servers: Vec<ServerDiagnosis>,
     restart: RestartForecast,
@@ -64,10 +63,8 @@ pub(crate) async fn collect(call: Call) -> HandlerResult {
     }
     let (found, consul_servers, restart) =
         tokio::join!(call.ask(|reply| Request::Examine(nodes, reply)), consul_servers, restart);
-    let found = found?.map_err(refused)?;
-    let network = call.app.network_facts.load_full();
-    let registrars = super::registrars::troubles(&call.app.view.load());
-    let network = NetworkFacts { registrars, ..NetworkFacts::clone(&network) };
+    let mut found = found?.map_err(refused)?;
+    found.network.registrars = super::registrars::troubles(&call.app.view.load());
     let certificate_defects = certificate_defects(&call).await;
     let mut warnings = call.app.standing_warnings(call.may(Permission::Administer));
     // A certificate is renewed without a reload, so the remark about it may be outdated.
@@ -77,7 +74,6 @@ pub(crate) async fn collect(call: Call) -> HandlerResult {
     json(
         &WholeDiagnostic {
             examination: &found,
-            network: &network,
             certificate_defects,
             consul_servers,
             restart,

@@ -18,8 +18,8 @@ pub(super) fn with_hostile_names(mut facts: Facts) -> Facts {
     names.extend(examination.links.iter_mut().map(|link| &mut link.node));
     names.extend(examination.strangers.iter_mut().filter_map(|stranger| stranger.name.as_mut()));
     names.extend(examination.disk.iter_mut().map(|disk| &mut disk.path));
-    names.extend(facts.network.samples.iter_mut().map(|sample| &mut sample.node));
-    names.extend(facts.network.registrars.iter_mut().map(|registrar| &mut registrar.node));
+    names.extend(examination.network.samples.iter_mut().map(|sample| &mut sample.node));
+    names.extend(examination.network.registrars.iter_mut().map(|registrar| &mut registrar.node));
     names.extend(facts.members.iter_mut().map(|member| &mut member.name));
     names.extend(facts.services.iter_mut().map(|report| &mut report.service));
     names.extend(facts.links.iter_mut().map(|link| &mut link.cluster));

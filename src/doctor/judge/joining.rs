@@ -68,7 +68,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 .remedy(reach_remedy(silent[0], &e.bound)),
         );
     }
-    let programs = &facts.network.join_programs;
+    let programs = &facts.examination.network.join_programs;
     programs.iter().filter_map(|program| program_failed(program, is_alone)).for_each(|it| report.add(it));
     if e.joins.iter().any(is_refused) {
         return;

@@ -19,7 +19,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         (Some(load), Some(cpus)) => format!("load {:.2} on {cpus} processors", load as f64 / 1_000.0),
         _ => "load unknown".to_owned(),
     };
-    let late = facts.network.late_timers_percent;
+    let late = facts.examination.network.late_timers_percent;
     if late > LATE_TIMERS_PERCENT {
         report.add(
             DoctorFinding::new(FindingName::CpuShortage, Severity::Warning, &e.node)
@@ -100,9 +100,9 @@ mod tests {
 
     #[test]
     fn timers_that_keep_firing_late_are_a_warning_without_any_stall() {
-        assert!(found(judge, |facts| facts.network.late_timers_percent = 10).is_empty());
+        assert!(found(judge, |facts| facts.examination.network.late_timers_percent = 10).is_empty());
 
-        let findings = found(judge, |facts| facts.network.late_timers_percent = 40);
+        let findings = found(judge, |facts| facts.examination.network.late_timers_percent = 40);
 
         assert_eq!(findings[0].severity, Severity::Warning);
         assert!(findings[0].seen.starts_with("40 % of the agent's recent timers"));

@@ -17,7 +17,7 @@ const HEARD_WITHIN_MS: u64 = 3_000;
 pub(crate) fn judge_this_host(all: &Facts) -> DoctorReport {
     let mut facts = Facts { services: Vec::new(), ..all.clone() };
     let own = &all.examination.node;
-    facts.network.registrars.retain(|registrar| registrar.node == *own);
+    facts.examination.network.registrars.retain(|registrar| registrar.node == *own);
     facts.drains.retain(|drain| drain.node.eq_ignore_ascii_case(own));
     facts.rejected.retain(|row| row.node.as_ref() == Some(own) || is_hidden_by_outdated_rule(row, all));
     let mut report = super::judge(&facts);

@@ -38,7 +38,7 @@ impl RoundTrips {
 /// The members that answered at all, and the subset that lost some datagrams.
 fn answering_and_lossy(facts: &Facts) -> (Vec<&PathSample>, Vec<&PathSample>) {
     let answering: Vec<_> =
-        facts.network.samples.iter().filter(|it| RoundTrips::of([*it]).sent > 0).collect();
+        facts.examination.network.samples.iter().filter(|it| RoundTrips::of([*it]).sent > 0).collect();
     let lossy = answering.iter().copied().filter(|it| RoundTrips::of([*it]).lost > 0).collect();
     (answering, lossy)
 }
@@ -50,7 +50,9 @@ const fn is_at_this_host(answering: usize, lossy: usize) -> bool {
 
 /// Whether random loss explains why `node` answered none of the small datagrams, or none of the large ones.
 pub(super) fn explains(facts: &Facts, node: &str, is_large: bool) -> bool {
-    let Some(sample) = facts.network.samples.iter().find(|it| it.node == node) else { return false };
+    let Some(sample) = facts.examination.network.samples.iter().find(|it| it.node == node) else {
+        return false;
+    };
     let (answering, lossy) = answering_and_lossy(facts);
     let of_host =
         if is_at_this_host(answering.len(), lossy.len()) { RoundTrips::of(answering).rate() } else { 0.0 };
@@ -128,7 +130,7 @@ mod tests {
         link.large = if large_answered == 0 { none } else { link.large };
         let sent = if small_answered + large_answered == 0 { 10 } else { 24 };
         let node = link.node.clone();
-        facts.network.samples.push(PathSample {
+        facts.examination.network.samples.push(PathSample {
             node,
             small_sent: sent,
             small_answered,

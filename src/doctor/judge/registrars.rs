@@ -7,7 +7,7 @@ use crate::model::{RegistrarKind, RegistrarTrouble};
 pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     for kind in RegistrarKind::ALL {
         for trouble in [RegistrarTrouble::Replaced, RegistrarTrouble::Silent, RegistrarTrouble::CutOff] {
-            let nodes: Vec<&str> = (facts.network.registrars.iter())
+            let nodes: Vec<&str> = (facts.examination.network.registrars.iter())
                 .filter(|it| it.registrar == kind.as_str() && it.trouble == trouble.as_str())
                 .map(|it| it.node.as_str())
                 .collect();

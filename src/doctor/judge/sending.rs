@@ -6,7 +6,7 @@ use crate::model::{MemberStatus, RefusedSend};
 
 /// The refusals that matter. An old address without a route does not.
 fn refusals(facts: &Facts) -> impl Iterator<Item = &RefusedSend> {
-    facts.network.refused_sends.iter().filter(|refused| {
+    facts.examination.network.refused_sends.iter().filter(|refused| {
         let is_join = facts.examination.joins.iter().any(|it| it.address.as_ref() == Some(&refused.address));
         let link = facts.examination.links.iter().find(|it| it.address == refused.address);
         let is_member =
@@ -70,9 +70,14 @@ mod tests {
                         (TripFacts::default(), TripFacts::default(), "failed".to_owned());
                     member.status = MemberStatus::Failed;
                     let (address, error) = (link.address.clone(), "operation not permitted".to_owned());
-                    facts.network.refused_sends.push(RefusedSend { address, error, by_firewall: true });
+                    facts.examination.network.refused_sends.push(RefusedSend {
+                        address,
+                        error,
+                        by_firewall: true,
+                    });
                 }
                 facts
+                    .examination
                     .network
                     .refused_sends
                     .push(RefusedSend { address: "192.0.2.1:7946".to_owned(), ..RefusedSend::default() });

@@ -75,7 +75,6 @@ pub(super) fn healthy() -> Facts {
         missing_members: Vec::new(),
         examination,
         members: (1..=3).map(|n| member(n, "alive")).collect(),
-        network: Default::default(),
         is_about_one_node: false,
         started_unix_ms: Default::default(),
         keys: Vec::new(),

@@ -5,16 +5,15 @@ use crate::core::Agent;
 use crate::core::diagnostics::{Link, SUBJECTS_MAX, Trip};
 use crate::edge::{self, task};
 use crate::model::{
-    EntryKey, Examination, Instant, LinkFacts, MemberStatus, NetworkFacts, NodeKey, NodeName, PathSample,
-    RecordFacts, StrangerFacts, TripFacts,
+    EntryKey, Examination, Instant, LinkFacts, MemberStatus, NodeKey, NodeName, PathSample, RecordFacts,
+    StrangerFacts, TripFacts,
 };
 use crate::node::clock;
 use crate::node::joining::transition::TransitionPlan;
 use crate::node::reporting::host_diagnostics::{self, SystemQuery, millis};
-use crate::request::{Reply, RequestError, SharedNetworkFacts};
+use crate::request::{Reply, RequestError};
 use crate::wire::record;
 use std::collections::VecDeque;
-use std::sync::Arc;
 use tokio::runtime::Handle;
 
 /// Callers that can be queued. A diagnostic takes two seconds.
@@ -45,24 +44,12 @@ pub(super) struct DiagnosticQueue {
     /// The runtime of the surrounding program. The loop's runtime ends with the loop, without waiting for its
     /// jobs.
     runtime: Handle,
-    network: SharedNetworkFacts,
 }
 
 impl DiagnosticQueue {
     pub(super) fn new(moved_from: Option<String>, plan: Option<&TransitionPlan>, runtime: Handle) -> Self {
         let former = plan.map(|plan| format!("{} until {}", plan.describe(), plan.until));
-        Self {
-            waiting: VecDeque::new(),
-            is_running: false,
-            moved_from,
-            former,
-            runtime,
-            network: Default::default(),
-        }
-    }
-
-    pub(super) fn network_facts(&self) -> SharedNetworkFacts {
-        Arc::clone(&self.network)
+        Self { waiting: VecDeque::new(), is_running: false, moved_from, former, runtime }
     }
 
     pub(super) const fn is_running(&self) -> bool {
@@ -104,7 +91,7 @@ impl DiagnosticQueue {
     /// `found`, and responds to the caller.
     pub(super) fn finish(
         &mut self,
-        (found, network): (Examination, NetworkFacts),
+        found: Examination,
         query: SystemQuery,
         agent: &mut Agent,
         requesters: &mut Requesters,
@@ -112,10 +99,8 @@ impl DiagnosticQueue {
     ) {
         self.is_running = false;
         if let Some(caller) = self.waiting.pop_front() {
-            let shared = self.network_facts();
             self.runtime.spawn(task::inherit(async move {
                 let found = host_diagnostics::with_system(query, found).await;
-                shared.store(Arc::new(network));
                 // Ignore a caller that no longer waits.
                 drop(caller.reply.send(Ok(Box::new(found))));
             }));

@@ -367,17 +367,6 @@ impl Driver {
     fn finish_diagnostic(&mut self, links: &[Link], now: Instant) {
         let Self { agent, gateway, discovery, reporter, storage, diagnostics, requesters, .. } = self;
         let bound = gateway.addr();
-        let found = Examination {
-            bound: bound.map_or_else(String::new, |addr| addr.to_string()),
-            socket: gateway.socket_facts(agent),
-            others: reporter.other_members(),
-            process: reporter.process_facts(agent, self.clock.moment()),
-            disk: storage.disk_facts(now),
-            joins: discovery.join_facts(agent, bound, requesters.is_embedded()),
-            lost_addresses: discovery.lost_addresses(),
-            ..diagnostics.protocol_facts(links, agent, now)
-        };
-        let query = SystemQuery { data_dir: storage.data_dir().map(Path::to_owned), inode: gateway.inode() };
         let network = NetworkFacts {
             samples: path_samples(links, agent),
             refused_sends: gateway.refused_sends(now),
@@ -386,6 +375,18 @@ impl Driver {
             // The API reads them from the view.
             registrars: Vec::new(),
         };
-        diagnostics.finish((found, network), query, agent, requesters, now);
+        let found = Examination {
+            bound: bound.map_or_else(String::new, |addr| addr.to_string()),
+            socket: gateway.socket_facts(agent),
+            others: reporter.other_members(),
+            process: reporter.process_facts(agent, self.clock.moment()),
+            disk: storage.disk_facts(now),
+            joins: discovery.join_facts(agent, bound, requesters.is_embedded()),
+            lost_addresses: discovery.lost_addresses(),
+            network,
+            ..diagnostics.protocol_facts(links, agent, now)
+        };
+        let query = SystemQuery { data_dir: storage.data_dir().map(Path::to_owned), inode: gateway.inode() };
+        diagnostics.finish(found, query, agent, requesters, now);
     }
 }

@@ -47,7 +47,7 @@ use crate::node::persist::{CacheFile, DataDir, Saved, ServiceHealthFiles, StateL
 use crate::node::program::NodeProgram;
 use crate::node::reporting::observer::ViewObserver;
 use crate::node::reporting::publish::Publisher;
-use crate::request::{Request, SharedKeyStatus, SharedNetworkFacts};
+use crate::request::{Request, SharedKeyStatus};
 use crate::view::{PreferenceSettings, ViewBuilder, ViewReader};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -271,10 +271,6 @@ impl ReadyNode {
     /// Passes all changes to `observer`. Call this after [`Self::publish`].
     pub(crate) fn set_observer(&mut self, observer: Box<dyn ViewObserver>) {
         self.driver.reporter.set_observer(observer);
-    }
-
-    pub(crate) fn network_facts(&self) -> SharedNetworkFacts {
-        self.driver.diagnostics.network_facts()
     }
 
     /// A handle for jobs of the program that need the protocol's state.

@@ -23,7 +23,6 @@ mod local_state;
 mod locality;
 mod member;
 mod migration;
-mod network_facts;
 mod node;
 mod output;
 mod packed;
@@ -74,7 +73,6 @@ pub use locality::ServiceLocality;
 pub use member::Silence;
 pub use member::{Incarnation, Member};
 pub use migration::{MIGRATION_CUT_OFF_MS, MIGRATION_MS_MAX, MigrationNotice};
-pub use network_facts::{JoinProgramFacts, NetworkFacts, PathSample, RefusedSend, RegistrarFacts};
 pub(crate) use node::JoinProgramStatus;
 pub use node::NodeRecord;
 pub use output::{OUTPUT_BYTES_MAX, captured_output, shorten_output, truncate_output};
@@ -106,9 +104,10 @@ pub use user_event::{
 pub use shoal_types::parse_duration as parse_go_duration;
 #[doc(inline)]
 pub use shoal_types::{
-    CheckStatus, ClusterLink, ClusterSpeaker, DiskFacts, Examination, Health, JoinFacts, KEY_BYTES, KEY_WANT,
-    KeyId, KeyMaterial, LinkCounts, LinkFacts, LostAddress, MemberStatus, NODE_MAINTENANCE, OnAgentFailure,
-    ProcessFacts, RecordFacts, SERVICE_MAINTENANCE_PREFIX, SocketFacts, StrangerFacts, TripFacts, unquoted,
+    CheckStatus, ClusterLink, ClusterSpeaker, DiskFacts, Examination, Health, JoinFacts, JoinProgramFacts,
+    KEY_BYTES, KEY_WANT, KeyId, KeyMaterial, LinkCounts, LinkFacts, LostAddress, MemberStatus,
+    NODE_MAINTENANCE, NetworkFacts, OnAgentFailure, PathSample, ProcessFacts, RecordFacts, RefusedSend,
+    RegistrarFacts, SERVICE_MAINTENANCE_PREFIX, SocketFacts, StrangerFacts, TripFacts, unquoted,
 };
 
 use std::collections::BTreeMap;

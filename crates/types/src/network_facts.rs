@@ -1,4 +1,4 @@
-//! The part of a diagnostic for which `Examination` cannot get fields. In JSON it is that object's field `network`.
+//! The field `network` of an [`Examination`](crate::Examination).
 
 use serde::{Deserialize, Serialize};
 
