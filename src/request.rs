@@ -4,13 +4,12 @@ use crate::model::phrases::NOT_SAVED;
 use crate::model::protection::Protection;
 use crate::model::remote_drains::{DrainId, DrainState};
 use crate::model::{
-    ClaimResponse, ClusterPart, Examination, HolderCommand, HolderError, KeyId, KeyringCommand, KeyringError,
+    ClaimResponse, ClusterPart, Examination, HolderCommand, HolderError, KeyringCommand, KeyringError,
     LinkCounts, LocalCommand, LocalError, NodeName, UserEvent, UserEventContent, UserEventError, ValueKey,
 };
 use crate::view::ViewReader;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -129,31 +128,6 @@ pub(crate) struct HolderResponse {
 pub(crate) enum HolderRefusal {
     Rules(HolderError),
     Request(RequestError),
-}
-
-/// What the loop tells the API about its keys, beyond the view's exhaustive status.
-pub(crate) type SharedKeyStatus = Arc<arc_swap::ArcSwap<KeyStatus>>;
-
-#[derive(Debug, Default)]
-pub(crate) struct KeyStatus {
-    /// The keys that were replaced because they had leaked.
-    pub(crate) leaked: Vec<KeyId>,
-    /// Whether this agent accepts a former name or key.
-    pub(crate) is_migration_open: bool,
-    /// The members that it has heard with the new ones.
-    pub(crate) heard_as_changed: Vec<SocketAddr>,
-    /// The peers of its last run that have not been members in this one.
-    pub(crate) unreached: Vec<SocketAddr>,
-    pub(crate) warnings: Vec<KeyWarning>,
-}
-
-/// A way in which the keys in use differ from the configuration.
-#[derive(Debug, serde::Serialize)]
-pub(crate) struct KeyWarning {
-    /// The finding of `shoal doctor`.
-    pub(crate) name: &'static str,
-    pub(crate) seen: String,
-    pub(crate) remedy: String,
 }
 
 /// `shoal pods` or `shoal containers` says that it runs.

@@ -49,7 +49,6 @@ pub(super) fn api_context(
         }),
         logs: live.log.as_ref().map(LogControl::feed),
         access: Arc::clone(&live.access),
-        key_status: Arc::clone(&node.key_status),
         reloaded: Arc::clone(&live.reloaded),
         history: live.history.clone().map(HistoryReader::new),
         callers,

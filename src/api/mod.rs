@@ -44,7 +44,7 @@ use crate::callers::{CallerRecorder, CallerSurveyor};
 use crate::clusters::ClusterReader;
 use crate::model::{NodeId, NodeName};
 use crate::pools::{FairPool, PoolMeters, PoolName};
-use crate::request::{Request, SharedKeyStatus};
+use crate::request::Request;
 use crate::view::{Exposition, ViewReader};
 use access::Access;
 use arc_swap::ArcSwap;
@@ -132,7 +132,6 @@ pub(crate) struct Context {
     /// The agent's log; `None` if the program around the agent has its own log.
     pub(crate) logs: Option<LogFeed>,
     pub(crate) access: Arc<Access>,
-    pub(crate) key_status: SharedKeyStatus,
     pub(crate) reloaded: Arc<ReloadedParts>,
     /// `None` if the history is off.
     pub(crate) history: Option<HistoryReader>,

@@ -327,7 +327,6 @@ impl World {
             more_metrics: Arc::new(|_| {}),
             logs: Some(logs.clone()),
             access,
-            key_status: Arc::default(),
             reloaded: Arc::default(),
             history: Some(HistoryReader::new(stored)),
             // A survey needs gossip.

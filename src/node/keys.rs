@@ -10,7 +10,7 @@ use crate::core::start::{StartDecision, StartNote};
 use crate::model::protection::ServiceKey;
 use crate::model::{KEY_WANT, KEYS_MAX, KeyId, KeyMaterial, KeyringError};
 use crate::os::shell_word;
-use crate::request::KeyWarning;
+use crate::view::KeyWarning;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 

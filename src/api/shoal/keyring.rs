@@ -80,7 +80,7 @@ pub(crate) async fn install(mut call: Call) -> HandlerResult {
     let key =
         KeyMaterial::parse(text).ok_or_else(|| Failure::bad(format!("Invalid Key: expected {KEY_WANT}")))?;
     let id = key.id();
-    if call.app.key_status.load_full().leaked.contains(&id) {
+    if call.app.view.load().status().keys.leaked.contains(&id) {
         let text =
             format!("key {id} was replaced because it had leaked: expected a new key from `shoal keygen`");
         return Err(Failure::new(StatusCode::CONFLICT, text));

@@ -7,8 +7,7 @@
 use crate::api::call::Call;
 use crate::api::call::reply::{HandlerResult, json};
 use crate::model::{KeyId, MIGRATION_CUT_OFF_MS, MemberStatus, MigrationNotice, NodeRecord};
-use crate::request::KeyStatus;
-use crate::view::View;
+use crate::view::{KeyStatus, KeyWarning, View};
 use serde_json::{Value, json as object};
 
 /// What members look like once they have changed.
@@ -52,12 +51,15 @@ impl MigrationGoal {
 }
 
 pub(crate) fn report(call: &Call) -> HandlerResult {
-    let (view, status) = (call.app.view.load(), call.app.key_status.load_full());
+    let view = call.app.view.load();
+    let status = &view.status().keys;
     // The deadline follows the wall clock, also after that has stepped.
     let unix_ms = u64::try_from(crate::edge::unix_time().as_millis()).unwrap_or(u64::MAX);
     let migration =
-        MigrationGoal::find(&view, &status, unix_ms).map(|goal| progress(&view, &goal, &status, unix_ms));
-    json(&object!({ "migration": migration, "warnings": status.warnings }), call.pretty())
+        MigrationGoal::find(&view, status, unix_ms).map(|goal| progress(&view, &goal, status, unix_ms));
+    let shape = |KeyWarning { name, seen, remedy }: &KeyWarning| object!({ "name": name, "seen": seen, "remedy": remedy });
+    let warnings: Vec<Value> = status.warnings.iter().map(shape).collect();
+    json(&object!({ "migration": migration, "warnings": warnings }), call.pretty())
 }
 
 fn progress(view: &View, goal: &MigrationGoal, status: &KeyStatus, unix_ms: u64) -> Value {

@@ -125,9 +125,9 @@ impl StateReporter {
     pub(super) fn publish_first(&mut self, agent: &Agent, storage: &StateKeeper, now: Instant) {
         self.publisher.mirror.everything(agent);
         self.addresses.extend(agent.members().map(|member| (member.key, live_address(&member))));
+        self.publisher.keys = self.key_watch.status(agent, storage.data_dir(), storage.has_key_file());
         self.publisher.status(agent, now, NodeCounters::default());
         self.publish(now);
-        self.key_watch.publish(agent, storage.data_dir(), storage.has_key_file());
         self.publisher.mirror.set_observed(ObservationScope::OwnChecks);
     }
 
@@ -296,8 +296,8 @@ impl StateReporter {
             return false;
         }
         let counters = NodeCounters { socket, turns: self.stats, writes: storage.write_stats() };
+        self.publisher.keys = self.key_watch.status(agent, storage.data_dir(), storage.has_key_file());
         self.publisher.status(agent, now, counters);
-        self.key_watch.publish(agent, storage.data_dir(), storage.has_key_file());
         self.schedule.published(now);
         true
     }

@@ -47,7 +47,7 @@ use crate::node::persist::{CacheFile, DataDir, Saved, ServiceHealthFiles, StateL
 use crate::node::program::NodeProgram;
 use crate::node::reporting::observer::ViewObserver;
 use crate::node::reporting::publish::Publisher;
-use crate::request::{Request, SharedKeyStatus};
+use crate::request::Request;
 use crate::view::{PreferenceSettings, ViewBuilder, ViewReader};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -150,7 +150,6 @@ impl BoundNode {
 
         let unreached = if plan.transition.is_some() { run.address_book.clone() } else { Vec::new() };
         let key_watch = KeyWatch::new(plan.decision.notes, unreached);
-        let key_status = key_watch.status();
         let diagnostics = DiagnosticQueue::new(plan.moved_from, plan.transition.as_ref(), runtime.clone());
         let (cache_dir, cluster) = (setup.data_dir.as_deref(), &identity.cluster);
         let health_files = cache_dir.map(|dir| ServiceHealthFiles::open(dir, cluster, &mut builder, runtime));
@@ -211,7 +210,6 @@ impl BoundNode {
             identity,
             view,
             requests,
-            key_status,
             started_unix_ms,
             addr,
             running_ttls,
@@ -227,7 +225,6 @@ pub(crate) struct ReadyNode {
     pub(crate) view: ViewReader,
     /// Sends requests to the loop.
     pub(crate) requests: mpsc::Sender<Request>,
-    pub(crate) key_status: SharedKeyStatus,
     /// When the node started, in milliseconds since 1970.
     pub(crate) started_unix_ms: u64,
     /// The bound gossip address.

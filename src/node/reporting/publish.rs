@@ -10,7 +10,7 @@ use crate::node::host::HostNetwork;
 use crate::node::keys;
 use crate::node::net::udp::SocketStats;
 use crate::node::reporting::host_diagnostics::millis;
-use crate::view::{AgentStatus, Counted, Durations, ViewBuilder};
+use crate::view::{AgentStatus, Counted, Durations, KeyStatus, ViewBuilder};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -45,6 +45,8 @@ pub(in crate::node) struct NodeCounters {
 /// Keeps the view up to date: the protocol's state through the mirror, and the agent's own status.
 pub(in crate::node) struct Publisher {
     pub(in crate::node) mirror: Mirror,
+    /// Goes into the next status.
+    pub(in crate::node) keys: KeyStatus,
     catalog_state: CatalogState,
     key_trouble: Option<String>,
     addresses_due: Instant,
@@ -57,6 +59,7 @@ impl Publisher {
             mirror: Mirror::new(builder),
             catalog_state: CatalogState::default(),
             key_trouble: None,
+            keys: KeyStatus::default(),
             addresses_due: Instant::START,
         }
     }
@@ -101,6 +104,7 @@ impl Publisher {
             name_held_by: agent.name_holder().map(|addr| addr.to_string()),
             leaving: agent.is_leaving(),
             key_advice: self.key_trouble.clone().or_else(|| key_advice(agent, now)),
+            keys: self.keys.clone(),
             effective: effective(agent.effective()),
             propagation: durations(&stats.propagation),
             loop_late: durations(&counters.turns.late),

@@ -34,6 +34,7 @@ mod events;
 mod gone;
 mod health;
 mod index;
+mod key_status;
 mod keyed;
 mod last_resort;
 mod linked;
@@ -61,6 +62,7 @@ pub use health::{
     LastWriter, LostPrimaries, LostPrimary, VANISHED_FOR_MS, VanishedService, VanishedServices,
 };
 pub use index::{INDEX_STEP, index_after};
+pub use key_status::{KeyStatus, KeyWarning};
 pub use keyed::{ById, ByPlace, Checks, IdSet, PlaceSet};
 pub use linked::LinkedCluster;
 pub use log::{CHANGES_MAX, Change, ChangeKind, ChangeLog};
@@ -119,6 +121,8 @@ pub struct AgentStatus {
     pub leaving: bool,
     /// What to do about datagrams that this agent cannot decrypt because it lacks their key.
     pub key_advice: Option<String>,
+    /// The state of its keys.
+    pub keys: KeyStatus,
     /// Timings in milliseconds and counts that the agent currently uses, by name.
     pub effective: BTreeMap<&'static str, u64>,
     /// Ages of other nodes' changes on their arrival as rumours.
