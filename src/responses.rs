@@ -148,14 +148,6 @@ responses! {
         old_members: Vec<String>,
     }
 
-    /// The instance that lookups of a single writer returned last.
-    WriterReport {
-        id: String,
-        node: String,
-        address: String,
-        port: u16,
-    }
-
     /// `/v1/shoal/protect`.
     ProtectReport {
         enforced: Vec<String>,
@@ -255,13 +247,4 @@ impl DrainReport {
 /// Reads a response that is only displayed or used for a hint, so one of another shape counts as empty.
 pub(crate) fn read_or_default<'a, T: Deserialize<'a> + Default>(response: &'a Value) -> T {
     T::deserialize(response).unwrap_or_default()
-}
-
-/// An item of `/v1/shoal/services`. The released [`HealthReport`](crate::model::HealthReport) cannot get a field.
-#[derive(serde::Serialize, serde::Deserialize)]
-pub(crate) struct HealthWithWriter {
-    #[serde(flatten)]
-    pub(crate) health: crate::model::HealthReport,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) last_writer: Option<WriterReport>,
 }

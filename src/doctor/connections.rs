@@ -3,8 +3,9 @@
 use super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use crate::client::{Check, Client, Endpoint, Error, Instance, Member, Query};
 use crate::edge::Knock;
-use crate::model::{CheckStatus, HANDSHAKE_ONLY, MemberStatus, PORT_CHECK_KEY, ServiceHealth};
-use crate::responses::{HealthWithWriter, WriterReport};
+use crate::model::{
+    CheckStatus, HANDSHAKE_ONLY, HealthReport, MemberStatus, PORT_CHECK_KEY, ServiceHealth, WriterReport,
+};
 use crate::view::SERF_HEALTH;
 use futures_util::{StreamExt as _, stream};
 use std::io::{self, ErrorKind};
@@ -104,14 +105,13 @@ async fn examine_writers(
     instances: &[Instance],
 ) -> Result<Vec<DoctorFinding>, Error> {
     let query = url::form_urlencoded::Serializer::new(String::new()).append_pair("service", name).finish();
-    let (reports, _): (Vec<HealthWithWriter>, _) =
+    let (reports, _): (Vec<HealthReport>, _) =
         client.get_with_index(&format!("/v1/shoal/services?{query}")).await?;
-    let is_of_writer =
-        |report: &HealthWithWriter| report.health.single_writer || report.last_writer.is_some();
-    let Some(HealthWithWriter { health, last_writer }) = reports.into_iter().find(is_of_writer) else {
+    let is_of_writer = |report: &HealthReport| report.single_writer || report.last_writer.is_some();
+    let Some(health) = reports.into_iter().find(is_of_writer) else {
         return Ok(Vec::new());
     };
-    let last = last_writer.filter(|writer| writer.port != 0);
+    let last = health.last_writer.clone().filter(|writer| writer.port != 0);
     let is_conflict = health.health == ServiceHealth::Conflict;
     let mut findings = Vec::from_iter(is_conflict.then(|| {
         DoctorFinding::new(FindingName::WriterConflict, Severity::Critical, name)

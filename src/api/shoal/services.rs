@@ -3,7 +3,6 @@
 use crate::api::call::Call;
 use crate::api::call::reply::{HandlerResult, json};
 use crate::model::ServiceHealth;
-use crate::responses::{HealthWithWriter, WriterReport};
 
 pub(crate) fn list(call: &Call) -> HandlerResult {
     let view = call.app.view.load();
@@ -17,15 +16,6 @@ pub(crate) fn list(call: &Call) -> HandlerResult {
         });
     }
     names.sort_unstable();
-    let report = |name: &str| {
-        let last_writer = view.last_writer(name).map(|writer| WriterReport {
-            id: writer.id.clone(),
-            node: writer.node.clone(),
-            address: writer.address.clone(),
-            port: writer.port,
-        });
-        Some(HealthWithWriter { health: view.health_for_callers(name)?, last_writer })
-    };
-    let reports: Vec<_> = names.iter().filter_map(|(name, _)| report(name)).collect();
+    let reports: Vec<_> = names.iter().filter_map(|(name, _)| view.health_for_callers(name)).collect();
     json(&reports, call.pretty())
 }

@@ -113,6 +113,7 @@ mod tests {
             usable: 1,
             single_writer: false,
             drained: false,
+            last_writer: None,
         }
     }
 

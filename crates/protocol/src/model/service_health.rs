@@ -88,6 +88,22 @@ pub struct HealthReport {
     pub single_writer: bool,
     /// Whether all instances are in maintenance, so that an outage is intended.
     pub drained: bool,
+    /// The instance that lookups of a single writer returned last, if this agent has seen one since it started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_writer: Option<WriterReport>,
+}
+
+/// The instance of a single writer, and where it listens.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriterReport {
+    /// Its ID.
+    pub id: String,
+    /// The name of its node.
+    pub node: String,
+    /// The address that callers got.
+    pub address: String,
+    /// Its port.
+    pub port: u16,
 }
 
 impl HealthReport {

@@ -7,7 +7,7 @@
 
 use super::View;
 use super::table::{Check, Folded, Instance, Node};
-use crate::model::{Health, HealthReport, ServiceHealth};
+use crate::model::{Health, HealthReport, ServiceHealth, WriterReport};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -212,23 +212,9 @@ pub struct LostPrimary {
 /// The lost primaries by the lower-case names of their services. A clone shares its memory until they change.
 pub type LostPrimaries = Arc<BTreeMap<Folded, LostPrimary>>;
 
-/// The instance that lookups of a single writer returned last.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct LastWriter {
-    /// Its ID.
-    pub id: String,
-    /// The name of its node.
-    pub node: String,
-    /// The address that callers got.
-    pub address: String,
-    /// Its port.
-    pub port: u16,
-}
-
 impl View {
     /// `None` if this agent has seen none since it started. It outlasts the writer's host, because its server may too.
-    pub fn last_writer(&self, service: &str) -> Option<&LastWriter> {
+    fn last_writer(&self, service: &str) -> Option<&WriterReport> {
         self.last_writers.get(&*super::folded(service))
     }
 
@@ -242,7 +228,7 @@ impl View {
         let usable = instances.find(|(node, instance)| InstanceStanding::of(node, instance).is_usable());
         let Some((node, instance)) = usable else { return };
         let record = instance.record.read();
-        let writer = LastWriter {
+        let writer = WriterReport {
             id: record.id.to_owned(),
             node: node.record.name.to_string(),
             address: if record.address.is_empty() {
@@ -307,6 +293,7 @@ impl View {
             },
             single_writer: self.has_single_writer(name),
             drained: self.downtime(name).is_some_and(|downtime| downtime.is_in_maintenance()),
+            last_writer: self.last_writer(name).cloned(),
         })
     }
 
@@ -377,7 +364,7 @@ impl View {
         match health {
             ServiceHealth::Conflict => {
                 let names = self.named_instances(service, |standing| standing == InstanceStanding::Conflict);
-                let last = self.last_writer(service).map(|LastWriter { id, node, .. }| {
+                let last = self.last_writer(service).map(|WriterReport { id, node, .. }| {
                     format!("; the last writer that this agent saw was {id} on {node}")
                 });
                 format!(

@@ -58,9 +58,7 @@ mod zones;
 pub use builder::{LastResorts, OutageOrigin, OutageOrigins, ViewBuilder, WITHDRAW_MAX};
 pub use downtime::ServiceDowntime;
 pub use events::{EventName, Observation, ObservationScope, ReplacedRecord};
-pub use health::{
-    LastWriter, LostPrimaries, LostPrimary, VANISHED_FOR_MS, VanishedService, VanishedServices,
-};
+pub use health::{LostPrimaries, LostPrimary, VANISHED_FOR_MS, VanishedService, VanishedServices};
 pub use index::{INDEX_STEP, index_after};
 pub use key_status::{KeyStatus, KeyWarning};
 pub use keyed::{ById, ByPlace, Checks, IdSet, PlaceSet};
@@ -222,7 +220,7 @@ pub struct View {
     lost_primaries: LostPrimaries,
     downtime: downtime::DowntimeLedger,
     /// For each service with a single writer, as long as it exists or counts as vanished.
-    last_writers: imbl::OrdMap<table::Folded, LastWriter>,
+    last_writers: imbl::OrdMap<table::Folded, crate::model::WriterReport>,
     nodes_index: u64,
     services_index: u64,
     catalog_index: u64,
