@@ -361,17 +361,16 @@ mod tests {
     #[test]
     fn kept_services_get_a_ttl_and_are_removed_after_a_crash() {
         let kept = |service: Service| {
-            let (service, ttl) =
-                service.with_ttl(Duration::from_secs(10), Duration::from_secs(3600)).expect("valid");
+            let service = service.with_ttl(Duration::from_secs(10), Duration::from_secs(3600));
             let checks = service.to_json().expect("valid")["Checks"].clone();
             let removed = |n: usize| checks[n]["DeregisterCriticalServiceAfter"].as_str().map(str::to_owned);
-            (ttl.as_secs(), removed(0), removed(1))
+            (checks[0]["TTL"].clone(), removed(0), removed(1))
         };
         let web = Service::new("web").check(CheckSpec::tcp("10.0.0.7:80"));
-        assert_eq!(kept(web.clone()), (10, Some("1h0m0s".to_owned()), None));
+        assert_eq!(kept(web.clone()), ("10s".into(), Some("1h0m0s".to_owned()), None));
         let minute = Some("1m0s".to_owned());
         let web = web.ttl("6s").deregister_after(Duration::from_secs(60));
-        assert_eq!(kept(web), (6, minute.clone(), minute));
+        assert_eq!(kept(web), ("6s".into(), minute.clone(), minute));
     }
 
     #[test]
