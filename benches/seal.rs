@@ -7,11 +7,11 @@
 #![allow(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 #![allow(clippy::print_stdout, reason = "a benchmark prints")]
 
-use shoal::core::{Agent, Config, Identity, Keyring};
-use shoal::model::{Generation, Instant, KeyMaterial, LocalState, NodeId, NodeKey, NodeName};
-use shoal::wire::frame::{Accusation, Charge, Epoch};
-use shoal::wire::seal::{NONCE_BYTES, SEAL_BYTES, SealKey};
-use shoal::wire::{ClusterHash, DatagramBuilder, Frame, datagram};
+use shoal_protocol::core::{Agent, Config, Identity, Keyring};
+use shoal_protocol::model::{Generation, Instant, KeyMaterial, LocalState, NodeId, NodeKey, NodeName};
+use shoal_protocol::wire::frame::{Accusation, Charge, Epoch};
+use shoal_protocol::wire::seal::{NONCE_BYTES, SEAL_BYTES, SealKey};
+use shoal_protocol::wire::{ClusterHash, DatagramBuilder, Frame, datagram};
 use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::net::SocketAddr;

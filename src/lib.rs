@@ -78,6 +78,11 @@
 //! assert!(now.since_start() < Duration::from_secs(1), "they know each other at once");
 //! ```
 //!
+//! # What stays compatible
+//!
+//! The public API is [`client`], [`node`], [`testing`], and the names and calls on this page. Of [`sim`] and
+//! [`agent::Shell`], it is only the calls that their own pages show. Everything else can change in any version.
+//!
 //! `docs/protocol.md` specifies the messages between agents. `README.md` is the index of all other
 //! documentation.
 
@@ -164,17 +169,24 @@ pub const VERSION: &str = env!("SHOAL_VERSION");
 pub use client::{Client, Service};
 #[cfg(feature = "node")]
 pub use node::Node;
-#[doc(hidden)]
-pub use shoal_protocol::wire;
-pub use shoal_protocol::{core, model};
+use shoal_protocol::wire;
 #[cfg(feature = "agent")]
 #[doc(inline)]
 pub use shoal_simulator as sim;
 #[cfg(feature = "node")]
-#[doc(hidden)]
-pub use shoal_view::view;
-#[cfg(feature = "node")]
-use shoal_view::{links, mirror};
+use shoal_view::{links, mirror, view};
+
+/// The protocol as a state machine. The [front page](crate#the-protocol) shows the calls that stay compatible.
+pub mod core {
+    pub(crate) use shoal_protocol::core::*;
+    pub use shoal_protocol::core::{Agent, Config, Event, Identity, Outgoing};
+}
+
+/// The values that [`core::Agent`] is built from.
+pub mod model {
+    pub(crate) use shoal_protocol::model::*;
+    pub use shoal_protocol::model::{Generation, Instant, LocalState, NodeId, NodeName};
+}
 
 /// Compiles the examples of the page about embedded nodes.
 #[cfg(all(doctest, feature = "node"))]

@@ -5,7 +5,7 @@ use std::io::{BufWriter, stderr, stdout};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use shoal::agent::{self, args::AgentArgs};
+use shoal::agent::{self, AgentArgs};
 use shoal::demo::{self, DemoArgs};
 
 #[derive(Parser)]

@@ -1,8 +1,8 @@
 //! Ten idle agents.
 
 use super::allocated;
-use shoal::core::{Agent, Config, Identity, Keyring};
-use shoal::model::{Generation, Instant, KeyMaterial, LocalState, NodeId, NodeName};
+use shoal_protocol::core::{Agent, Config, Identity, Keyring};
+use shoal_protocol::model::{Generation, Instant, KeyMaterial, LocalState, NodeId, NodeName};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;

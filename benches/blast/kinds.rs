@@ -2,9 +2,9 @@
 
 use rand::rngs::SmallRng;
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
-use shoal::model::KeyMaterial;
-use shoal::wire::seal::{NONCE_BYTES, SealKey};
-use shoal::wire::{ClusterHash, DatagramBuilder};
+use shoal_protocol::model::KeyMaterial;
+use shoal_protocol::wire::seal::{NONCE_BYTES, SealKey};
+use shoal_protocol::wire::{ClusterHash, DatagramBuilder};
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};

@@ -7,9 +7,9 @@
 use crate::look::counters;
 use crate::process::Connection;
 use crate::support::Agent;
-use shoal::model::KeyMaterial;
-use shoal::wire::seal::{NONCE_BYTES, SEAL_BYTES, SealKey};
-use shoal::wire::{ClusterHash, DatagramBuilder};
+use shoal_protocol::model::KeyMaterial;
+use shoal_protocol::wire::seal::{NONCE_BYTES, SEAL_BYTES, SealKey};
+use shoal_protocol::wire::{ClusterHash, DatagramBuilder};
 use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,10 +1,10 @@
 //! Simulated clusters, idle and during changes.
 
 use nix::time::{ClockId, clock_gettime};
-use shoal::core::Config;
-use shoal::model::{KeyMaterial, LocalCommand};
 use shoal::sim::scenario::{cluster, service_without_check};
 use shoal::sim::{Conditions, HostId, NodeSpec, World};
+use shoal_protocol::core::Config;
+use shoal_protocol::model::{KeyMaterial, LocalCommand};
 use std::time::Duration;
 
 /// Virtual time until the first probes of a settled cluster are over.

@@ -2,10 +2,10 @@
 
 use crate::owners::{Observer, Owner, agent, observer_addr, packet};
 use criterion::{BatchSize, Criterion};
-use shoal::core::{Agent, Knowledge};
-use shoal::model::{CheckStatus, EntryKey, Generation, Instant, LocalCommand, LocalState, NodeKey};
-use shoal::wire::Frame;
-use shoal::wire::frame::{Ask, Digest, Epoch, SwimFrame, SwimMessage};
+use shoal_protocol::core::{Agent, Knowledge};
+use shoal_protocol::model::{CheckStatus, EntryKey, Generation, Instant, LocalCommand, LocalState, NodeKey};
+use shoal_protocol::wire::Frame;
+use shoal_protocol::wire::frame::{Ask, Digest, Epoch, SwimFrame, SwimMessage};
 use std::hint::black_box;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use crate::owners::{Observer, Owner};
 use criterion::{Criterion, Throughput};
-use shoal::model::{CheckRecord, CheckStatus, Entry, EntryKey, Member, MemberStatus, ServiceRecord};
-use shoal::view::ViewBuilder;
+use shoal_protocol::model::{CheckRecord, CheckStatus, Entry, EntryKey, Member, MemberStatus, ServiceRecord};
+use shoal_view::view::ViewBuilder;
 use std::hint::black_box;
 use std::sync::Arc;
 

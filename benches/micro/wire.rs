@@ -2,10 +2,10 @@
 
 use crate::owners::Owner;
 use criterion::{Criterion, Throughput};
-use shoal::model::{Generation, KeyMaterial, NodeKey};
-use shoal::wire::frame::{Digest, Epoch, SwimFrame, SwimMessage};
-use shoal::wire::seal::{NONCE_BYTES, SealKey};
-use shoal::wire::{ClusterHash, DatagramBuilder, Frame, datagram};
+use shoal_protocol::model::{Generation, KeyMaterial, NodeKey};
+use shoal_protocol::wire::frame::{Digest, Epoch, SwimFrame, SwimMessage};
+use shoal_protocol::wire::seal::{NONCE_BYTES, SealKey};
+use shoal_protocol::wire::{ClusterHash, DatagramBuilder, Frame, datagram};
 use std::hint::black_box;
 
 const BYTES: usize = 1_400;
@@ -77,7 +77,7 @@ pub(crate) fn seals(c: &mut Criterion) {
     let key = SealKey::new(&KeyMaterial::from_bytes([7; 32]), "bench");
     let mut group = c.benchmark_group("seal");
     for bytes in [100, BYTES] {
-        let plain = vec![0; bytes - shoal::wire::seal::SEAL_BYTES];
+        let plain = vec![0; bytes - shoal_protocol::wire::seal::SEAL_BYTES];
         let mut datagram = plain.clone();
         let mut nonce = [0_u8; NONCE_BYTES];
         group.throughput(Throughput::Bytes(bytes as u64));

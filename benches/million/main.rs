@@ -24,8 +24,8 @@
 mod owners;
 
 use owners::{Observer, Owner, PER_OWNER, busy_seconds, definition, mix};
-use shoal::model::*;
-use shoal::view::ViewReader;
+use shoal_protocol::model::*;
+use shoal_view::view::ViewReader;
 use std::hint::black_box;
 use std::time::{Duration, Instant as Clock};
 

@@ -6,13 +6,13 @@
 
 #![allow(dead_code, reason = "each bench uses its own part")]
 
-use shoal::core::{Agent, Config, Event, Identity, Settings, local};
-use shoal::model::*;
-use shoal::view::{View, ViewBuilder, ViewReader};
-use shoal::wire::frame::{
+use shoal_protocol::core::{Agent, Config, Event, Identity, Settings, local};
+use shoal_protocol::model::*;
+use shoal_protocol::wire::frame::{
     Answer, Ask, Body, Epoch, Head, Item, Liveness, MemberUpdate, Record, Row, RowTable,
 };
-use shoal::wire::{ClusterHash, DatagramBuilder, Frame, datagram, record};
+use shoal_protocol::wire::{ClusterHash, DatagramBuilder, Frame, datagram, record};
+use shoal_view::view::{View, ViewBuilder, ViewReader};
 use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::net::SocketAddr;

@@ -6,9 +6,9 @@
 mod accept;
 mod addresses;
 mod api_context;
-pub mod args;
+pub(crate) mod args;
 mod callers;
-pub mod config;
+pub(crate) mod config;
 mod config_check;
 mod connections;
 mod dns;
@@ -35,14 +35,15 @@ mod tests;
 mod trial;
 mod unix_socket;
 
-pub use crate::node::{DataDirError, Ended, Interference, checks};
+pub use crate::node::{DataDirError, Ended, Interference};
 pub use args::AgentArgs;
+#[doc(hidden)]
 pub use config::hints::flag_hint;
 pub use config::{AgentConfig, ConfigFault};
-pub use config_check::config_check;
 #[doc(hidden)]
-pub use config_check::restart_check;
+pub use config_check::{config_check, restart_check};
 pub use error::StartError;
 pub use logging::LogControl;
+#[doc(hidden)]
 pub use run::run;
 pub use shell::{Running, Shell, Wiring};

@@ -48,7 +48,20 @@ impl<'a> Wiring<'a> {
     }
 }
 
-/// Starts agents.
+/// Starts agents inside a program.
+///
+/// ```no_run
+/// use shoal::agent::{AgentArgs, AgentConfig, Shell, Wiring};
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let args = AgentArgs { config_files: vec!["shoal.toml".into()], ..AgentArgs::default() };
+/// let mut agent = Shell::start(AgentConfig::load(&args)?, Wiring::new(&tokio::runtime::Handle::current()))?;
+/// let client = shoal::Client::connect(agent.socket())?;
+/// agent.stop();
+/// agent.wait().await;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug)]
 pub struct Shell;
 

@@ -51,7 +51,6 @@ mod watch;
 mod xds;
 
 pub use crate::console::Exit;
-#[doc(hidden)]
 pub use support::usage::parse;
 
 use crate::console::failure::CliFailure;

@@ -15,7 +15,7 @@
 //! One thread runs only the driver loop. Readers never wait for the loop, and the loop never waits for a
 //! reader, a disk or a name server.
 
-pub mod checks;
+pub(crate) mod checks;
 pub(crate) mod clock;
 mod driver;
 pub(crate) mod embed;
@@ -35,8 +35,6 @@ mod subprocess;
 mod user_events;
 
 pub use crate::client::{CheckSpec, Endpoint, Health, Service};
-pub use crate::core::Settings;
-pub use crate::model::{CheckStatus, MemberStatus};
 pub use crate::request::RequestError;
 pub use driver::Ended;
 pub(crate) use driver::{CheckRules, StepScope, Steps, start};
@@ -49,6 +47,8 @@ pub use persist::DataDirError;
 pub(crate) use persist::commit_queue::warn_of_loopback;
 pub(crate) use program::NodeProgram;
 pub(crate) use reporting::observer::ViewObserver;
+pub use shoal_protocol::core::Settings;
+pub use shoal_protocol::model::{CheckStatus, MemberStatus};
 
 /// The default port of gossip.
 pub const GOSSIP_PORT: u16 = 7946;

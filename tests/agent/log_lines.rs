@@ -116,7 +116,7 @@ fn log_values_cannot_forge_fields() {
         agent.put(&format!("/v1/agent/maintenance?enable=true&reason={}", escaped(HOSTILE)), "");
         agent.put(&format!("/v1/agent/service/deregister/{}", escaped(HOSTILE)), "");
         let log = agent.log();
-        assert!(!log.chars().any(|c| c != '\n' && shoal::model::is_hidden(c)), "{log:?}");
+        assert!(!log.chars().any(|c| c != '\n' && shoal_protocol::model::is_hidden(c)), "{log:?}");
     }
 }
 
@@ -153,7 +153,10 @@ fn prints_foreign_text_without_hidden_characters() {
                 .expect("the binary starts");
             let said = String::from_utf8(output.stdout.clone()).expect("text");
             assert!(output.status.success() && !said.is_empty(), "{command:?}: {output:?}");
-            assert!(!said.chars().any(|c| c != '\n' && shoal::model::is_hidden(c)), "{command:?}: {said:?}");
+            assert!(
+                !said.chars().any(|c| c != '\n' && shoal_protocol::model::is_hidden(c)),
+                "{command:?}: {said:?}"
+            );
             if format == "json" {
                 let value: Value = serde_json::from_str(&said).expect("is JSON");
                 let has_text = ["checks", "resolve", "watch"].contains(&command[0]);

@@ -1,7 +1,7 @@
 //! The agent, the documentation, the dashboard and the alerts use the same names of metrics.
 
 use crate::support::{Agent, PATIENCE, Place, poll};
-use shoal::view::metrics::{Kind, METRICS, Metric, metric};
+use shoal_view::view::metrics::{Kind, METRICS, Metric, metric};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;

@@ -3,7 +3,7 @@
 use crate::support::{Place, shoal};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-use shoal::model::KeyMaterial;
+use shoal_protocol::model::KeyMaterial;
 
 /// Runs a command that has to fail, and returns its errors.
 #[track_caller]

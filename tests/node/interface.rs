@@ -4,11 +4,11 @@
 
 use crate::support::{embedded, is_in_own_process};
 use shoal::client::{CheckSpec, Client};
-use shoal::model::CheckStatus;
-use shoal::model::protection::ServiceKey;
 use shoal::node::{Ended, Error, Event, Settings, StartError, ValueEvent};
 use shoal::testing::Cluster;
 use shoal::{Node, Service};
+use shoal_protocol::model::CheckStatus;
+use shoal_protocol::model::protection::ServiceKey;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -224,7 +224,8 @@ async fn node_ends_if_another_one_took_its_name_during_a_pause() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn key_is_replaced_in_running_nodes() {
-    let [old, new] = [1, 2].map(|byte| shoal::model::KeyMaterial::from_bytes([byte; 32]).to_base64());
+    let [old, new] =
+        [1, 2].map(|byte| shoal_protocol::model::KeyMaterial::from_bytes([byte; 32]).to_base64());
     let a = Node::builder("a").key(&old).tag("role", "db").start().await.unwrap();
     let b = Node::builder("b").key(&old).join([a.addr()]).start().await.unwrap();
     b.wait_for_peer(PATIENCE).await.unwrap();

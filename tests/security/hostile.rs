@@ -3,8 +3,8 @@
 use crate::support::{is_in_own_process, resident_kib};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use shoal::core::{Agent, Config, Identity, Outgoing, Settings};
-use shoal::model::{Generation, Instant, LocalState, NodeId, NodeName};
+use shoal_protocol::core::{Agent, Config, Identity, Outgoing, Settings};
+use shoal_protocol::model::{Generation, Instant, LocalState, NodeId, NodeName};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;

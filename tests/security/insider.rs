@@ -6,20 +6,20 @@ use crate::support::{is_in_own_process, resident_kib};
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-use shoal::core::{Agent, Config, Identity, Keyring, Settings};
-use shoal::model::{
+use shoal_protocol::core::{Agent, Config, Identity, Keyring, Settings};
+use shoal_protocol::model::{
     Entry, Generation, Instant, KeyMaterial, KeyringCommand, LocalState, NodeId, NodeKey, NodeName,
     NodeRecord, UserEvent, UserEventContent, UserEventId, Version,
 };
-use shoal::wire::exam::Exam;
-use shoal::wire::frame::{
+use shoal_protocol::wire::exam::Exam;
+use shoal_protocol::wire::frame::{
     Accusation, Answer, Ask, Body, Charge, Digest, Epoch, Head, Item, JoinRequest, Liveness, MemberUpdate,
     Page, Record, Row, RowMember, RowTable, Want,
 };
-use shoal::wire::keyring::{SharedKey, SharedKeyring, SharedStamp};
-use shoal::wire::seal::{NONCE_BYTES, SealKey};
-use shoal::wire::tree::{Branch, BranchReceipt, TreePosition, TreeRange};
-use shoal::wire::{ClusterHash, DatagramBuilder, Frame, record};
+use shoal_protocol::wire::keyring::{SharedKey, SharedKeyring, SharedStamp};
+use shoal_protocol::wire::seal::{NONCE_BYTES, SealKey};
+use shoal_protocol::wire::tree::{Branch, BranchReceipt, TreePosition, TreeRange};
+use shoal_protocol::wire::{ClusterHash, DatagramBuilder, Frame, record};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;

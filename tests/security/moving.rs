@@ -1,7 +1,7 @@
 //! Real agents whose data directory belongs to other keys than their configuration.
 
 use crate::support::{self, Agent, PATIENCE, Place};
-use shoal::model::KeyMaterial;
+use shoal_protocol::model::KeyMaterial;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 

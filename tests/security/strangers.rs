@@ -4,11 +4,11 @@
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
-use shoal::core::{Agent, Config, Identity, Keyring};
-use shoal::model::{
+use shoal::sim::scenario::service;
+use shoal_protocol::core::{Agent, Config, Identity, Keyring};
+use shoal_protocol::model::{
     Generation, Instant, KeyMaterial, LocalCommand, LocalState, MemberStatus, NodeId, NodeKey, NodeName,
 };
-use shoal::sim::scenario::service;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -3,8 +3,8 @@
 //! It is a real member with the cluster's key, on a socket of this process. It records what it receives and
 //! sends, which is what somebody on the network could record of it.
 
-use shoal::core::{Agent, Config, Event, Identity, Keyring, Settings};
-use shoal::model::{Generation, Instant as Moment, KeyMaterial, LocalState, NodeId, NodeName};
+use shoal_protocol::core::{Agent, Config, Event, Identity, Keyring, Settings};
+use shoal_protocol::model::{Generation, Instant as Moment, KeyMaterial, LocalState, NodeId, NodeName};
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,9 +1,9 @@
 //! The vectors of surveys.
 
 use super::{check_file, check_frames, frame_vectors};
-use shoal::model::NodeKey;
-use shoal::wire::Frame;
-use shoal::wire::callers::{
+use shoal_protocol::model::NodeKey;
+use shoal_protocol::wire::Frame;
+use shoal_protocol::wire::callers::{
     CallerCoverage, CallerIdentity, CallerKey, CallerPage, CallerQuery, CallerRequest, CallerResponse,
     CallerRow, CallerSelection, LookupInterface, ServiceHash,
 };

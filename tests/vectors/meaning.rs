@@ -4,16 +4,16 @@
 //! value is null, and a variant is an object whose `is` field contains its name.
 
 use serde_json::{Value, json};
-use shoal::model::{CheckRecord, Entry, NodeKey, NodeRecord, ServiceRecord};
-use shoal::wire::Frame;
-use shoal::wire::callers::{CallerKey, CallerRequest, CallerResponse, CallerRow, CallerSelection};
-use shoal::wire::exam::Exam;
-use shoal::wire::frame::{
+use shoal_protocol::model::{CheckRecord, Entry, NodeKey, NodeRecord, ServiceRecord};
+use shoal_protocol::wire::Frame;
+use shoal_protocol::wire::callers::{CallerKey, CallerRequest, CallerResponse, CallerRow, CallerSelection};
+use shoal_protocol::wire::exam::Exam;
+use shoal_protocol::wire::frame::{
     Answer, Ask, Body, Charge, CoordinateMessage, Digest, Epoch, Head, Item, JoinReply, Liveness,
     MemberUpdate, Page, Record, Row, SwimMessage, Third, Want,
 };
-use shoal::wire::keyring::{SharedKeyring, SharedStamp};
-use shoal::wire::tree::{Branch, TreePosition};
+use shoal_protocol::wire::keyring::{SharedKeyring, SharedStamp};
+use shoal_protocol::wire::tree::{Branch, TreePosition};
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
@@ -321,7 +321,7 @@ pub(crate) fn frame(frame: &Frame) -> Value {
     json!({"kind": frame.kind(), "says": says})
 }
 
-fn extensions(e: &shoal::model::Extensions) -> Value {
+fn extensions(e: &shoal_protocol::model::Extensions) -> Value {
     e.iter()
         .map(|(field, bytes)| (field.to_string(), json!(hex(bytes))))
         .collect::<serde_json::Map<_, _>>()

@@ -15,11 +15,13 @@ mod tree;
 use meaning::hex;
 use samples::CLUSTER;
 use serde_json::{Value, json};
-use shoal::model::{EntryKey, InstanceId, KeyMaterial, NodeName, ServiceName, ServiceRecord, ValueKey};
-use shoal::wire::datagram::{self, Frames};
-use shoal::wire::large::Split;
-use shoal::wire::seal::SealKey;
-use shoal::wire::{ClusterHash, DatagramBuilder, Dropped, Frame, record, value};
+use shoal_protocol::model::{
+    EntryKey, InstanceId, KeyMaterial, NodeName, ServiceName, ServiceRecord, ValueKey,
+};
+use shoal_protocol::wire::datagram::{self, Frames};
+use shoal_protocol::wire::large::Split;
+use shoal_protocol::wire::seal::SealKey;
+use shoal_protocol::wire::{ClusterHash, DatagramBuilder, Dropped, Frame, record, value};
 use std::path::PathBuf;
 
 const DATAGRAM_BYTES_MAX: usize = 1_400;
@@ -272,7 +274,7 @@ fn hashes_match_their_vectors() {
         })
         .to_vec();
     let ring = samples::frames().into_iter().find_map(|(_, frame)| match frame {
-        Frame::Keyring(ring) => shoal::core::Keyring::from_shared(&ring),
+        Frame::Keyring(ring) => shoal_protocol::core::Keyring::from_shared(&ring),
         _ => None,
     });
     let digest = format!("{:016x}", ring.expect("there is a keyring").digest());

@@ -1,8 +1,8 @@
 //! The vectors of the frame `readiness`.
 
 use super::{check_file, check_frames, frame_vectors};
-use shoal::wire::Frame;
-use shoal::wire::readiness::CatalogReadiness;
+use shoal_protocol::wire::Frame;
+use shoal_protocol::wire::readiness::CatalogReadiness;
 
 pub(super) fn frames() -> Vec<(&'static str, Frame)> {
     vec![

@@ -1,22 +1,22 @@
 //! The samples of the vectors: a frame of each kind and each variant, and records.
 
 use bytes::Bytes;
-use shoal::model::{
+use shoal_protocol::model::{
     CheckId, CheckRecord, CheckStatus, Coordinate, Entry, EntryKey, Extensions, Generation, InstanceId,
     KeyId, KeyMaterial, NodeId, NodeKey, NodeName, NodeRecord, ServiceName, ServiceRecord, TaggedAddress,
     UserEvent, UserEventContent, UserEventId, Version, Weights,
 };
-use shoal::wire::Frame;
-use shoal::wire::coordinate::PackedCoordinate;
-use shoal::wire::exam::Exam;
-use shoal::wire::frame::{
+use shoal_protocol::wire::Frame;
+use shoal_protocol::wire::coordinate::PackedCoordinate;
+use shoal_protocol::wire::exam::Exam;
+use shoal_protocol::wire::frame::{
     AGE_UNKNOWN, Answer, Ask, Body, Charge, CoordinateMessage, Digest, Epoch, Head, Held, Item, JoinReply,
     JoinRequest, Liveness, MemberUpdate, Nack, NameClaim, Page, Record, Restarting, Row, RowMember, RowTable,
     SwimFrame, SwimMessage, Third, Want,
 };
-use shoal::wire::keyring::{SharedKey, SharedKeyring, SharedStamp};
-use shoal::wire::packed::Packed;
-use shoal::wire::record;
+use shoal_protocol::wire::keyring::{SharedKey, SharedKeyring, SharedStamp};
+use shoal_protocol::wire::packed::Packed;
+use shoal_protocol::wire::record;
 use std::net::SocketAddr;
 
 pub(crate) const CLUSTER: &str = "shoal";
@@ -274,7 +274,7 @@ pub(crate) fn frames() -> Vec<(&'static str, Frame)> {
         ("join_elsewhere", Frame::JoinElsewhere(vec![addr("10.0.0.1:7946"), addr("[2001:db8::2]:7946")])),
         (
             "silent",
-            Frame::Silent(shoal::wire::frame::SilenceNotice {
+            Frame::Silent(shoal_protocol::wire::frame::SilenceNotice {
                 key: NodeKey(0x0123_4567_89ab_cdef),
                 epoch: Epoch(65_537),
                 incarnation: 300,

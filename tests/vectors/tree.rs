@@ -2,9 +2,9 @@
 
 use super::{check_file, check_frames, frame_vectors};
 use serde_json::json;
-use shoal::model::NodeKey;
-use shoal::wire::Frame;
-use shoal::wire::tree::{Branch, BranchReceipt, TreePosition, TreeRange, zone_number};
+use shoal_protocol::model::NodeKey;
+use shoal_protocol::wire::Frame;
+use shoal_protocol::wire::tree::{Branch, BranchReceipt, TreePosition, TreeRange, zone_number};
 
 pub(super) fn frames() -> Vec<(&'static str, Frame)> {
     let receipt = BranchReceipt { number: 7, sent_us: 4_000_000_000 };

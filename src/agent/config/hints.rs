@@ -141,7 +141,6 @@ pub(super) fn for_variable(name: &str) -> Option<String> {
 
 /// The advice for an unknown flag of the agent, which has these `flags`. If the flag can simply be replaced, also returns the
 /// words for that: the name of a flag, or a flag with `{}` for the value.
-#[doc(hidden)]
 pub fn flag_hint(name: &str, flags: &[&str]) -> Option<(String, Option<String>)> {
     let name = normalized(name);
     let flag_of = |key: &str| flags.iter().copied().find(|flag| normalized(flag) == key);

@@ -40,7 +40,7 @@ mod udp;
 mod tests;
 
 pub(super) use runner::RunReport;
-pub use runner::{Outcome, Runner};
+pub use runner::Runner;
 
 use crate::model::{ActiveCheck, CheckStatus, CheckTarget, without_passwords};
 use crate::node::subprocess::Subprocesses;

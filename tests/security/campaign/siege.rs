@@ -3,10 +3,10 @@
 
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt, SeedableRng};
-use shoal::model::{Generation, KeyMaterial, NodeId, NodeName};
-use shoal::wire::frame::{Epoch, JoinRequest, Liveness, MemberUpdate, SwimFrame, SwimMessage};
-use shoal::wire::seal::{NONCE_BYTES, SEAL_BYTES, SealKey};
-use shoal::wire::{ClusterHash, DatagramBuilder, Frame};
+use shoal_protocol::model::{Generation, KeyMaterial, NodeId, NodeName};
+use shoal_protocol::wire::frame::{Epoch, JoinRequest, Liveness, MemberUpdate, SwimFrame, SwimMessage};
+use shoal_protocol::wire::seal::{NONCE_BYTES, SEAL_BYTES, SealKey};
+use shoal_protocol::wire::{ClusterHash, DatagramBuilder, Frame};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::net::UnixStream;

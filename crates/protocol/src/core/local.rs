@@ -6,7 +6,6 @@
 //! processes hold.
 
 mod files;
-#[doc(hidden)]
 pub mod holders;
 mod inheritance;
 
@@ -318,7 +317,6 @@ fn ttl_of(definition: &CheckDefinition) -> Option<Duration> {
 ///
 /// A node's TTL check that is defined as passing describes no process. It is a deadline for a periodic job, which may not
 /// run again for a day, so it keeps its result.
-#[doc(hidden)]
 pub fn forget_results(state: &mut LocalState, now: Instant) {
     let healthy = state.checks.values().filter(|check| check.status != CheckStatus::Critical);
     for definition in healthy.map(|check| Arc::clone(&check.definition)).collect::<Vec<_>>() {

@@ -21,7 +21,6 @@ type AgentHint = fn(&str, &[&str]) -> Option<(String, Option<String>)>;
 
 /// Parses `args`, which begin with the program's name. If they name nothing to execute, prints the help or the mistake,
 /// and returns the exit status.
-#[doc(hidden)]
 pub fn parse<P: Parser>(
     args: &[OsString],
     agent_hint: AgentHint,
