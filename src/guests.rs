@@ -51,9 +51,8 @@ impl GuestAgent {
             .build()?;
         let handle = runtime.handle().clone();
         let interference = Some(Arc::new(Access::new(Arc::clone(network), number)) as _);
-        let started = runtime.spawn_blocking(move || {
-            Shell::start(config, Wiring { runtime: &handle, log: None, interference })
-        });
+        let started =
+            runtime.spawn_blocking(move || Shell::start(config, Wiring { runtime: &handle, interference }));
         let runtime = GuestRuntime(Some(runtime));
         let running = started.await??;
         network.set_address(number, running.gossip_addr());

@@ -14,28 +14,22 @@ use tracing::subscriber::Interest;
 use tracing::{Level, Metadata, Subscriber};
 use tracing_subscriber::filter::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
-use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::{Context, Filter, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Registry, reload};
 
 /// Changes the log level and provides access to the log.
 #[derive(Debug, Clone)]
-pub struct LogControl {
+pub(crate) struct LogControl {
     filter: reload::Handle<EnvFilter, Registry>,
     feed: LogFeed,
 }
 
 impl LogControl {
     /// Installs a subscriber that logs to standard error. Returns `None` if the process already has a
-    /// subscriber.
-    pub fn install(level: &str, format: LogFormat) -> Option<Self> {
-        Self::install_with(BoxMakeWriter::new(io::stderr), level, format)
-    }
-
-    /// Like [`Self::install`], but logging never blocks. The caller has to drain [`LOG_QUEUE`] before the process exits.
-    pub(crate) fn install_queued(level: &str, format: LogFormat) -> io::Result<Option<Self>> {
-        let Some(control) = Self::install_with(BoxMakeWriter::new(|| &LOG_QUEUE), level, format) else {
+    /// subscriber. Logging never blocks, so the caller has to drain [`LOG_QUEUE`] before the process exits.
+    pub(crate) fn install(level: &str, format: LogFormat) -> io::Result<Option<Self>> {
+        let Some(control) = Self::subscribe(level, format) else {
             return Ok(None);
         };
         LOG_QUEUE.start()?;
@@ -52,11 +46,11 @@ impl LogControl {
         LOG_QUEUE.drain();
     }
 
-    fn install_with(writer: BoxMakeWriter, level: &str, format: LogFormat) -> Option<Self> {
+    fn subscribe(level: &str, format: LogFormat) -> Option<Self> {
         let (filter, handle) = reload::Layer::new(filter(level));
         let feed = LogFeed::default();
         let lines =
-            tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(io::stderr().is_terminal());
+            tracing_subscriber::fmt::layer().with_writer(|| &LOG_QUEUE).with_ansi(io::stderr().is_terminal());
         let lines = match format {
             LogFormat::Text => lines.fmt_fields(TextFields).with_filter(filter).boxed(),
             LogFormat::Json => {

@@ -39,11 +39,12 @@ pub use crate::node::{DataDirError, Ended, Interference};
 pub use args::AgentArgs;
 #[doc(hidden)]
 pub use config::hints::flag_hint;
-pub use config::{AgentConfig, ConfigFault};
+pub use config::{AgentConfig, ConfigFault, Origin};
 #[doc(hidden)]
 pub use config_check::{config_check, restart_check};
 pub use error::StartError;
-pub use logging::LogControl;
+#[cfg(target_os = "linux")]
+pub(crate) use logging::LogControl;
 #[doc(hidden)]
 pub use run::run;
 pub use shell::{Running, Shell, Wiring};

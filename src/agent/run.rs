@@ -69,7 +69,7 @@ fn start_and_wait(args: &AgentArgs, out: &mut dyn Write) -> Result<ExitCode, Sta
     // First, because descriptors that are opened later could have the numbers of missing ones.
     let passed = PassedSockets::take()?;
     let config = AgentConfig::load(args)?;
-    let log = LogControl::install_queued(config.log_level(), config.log_format())?;
+    let log = LogControl::install(config.log_level(), config.log_format())?;
     config.remarks().iter().for_each(Remark::log);
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder.worker_threads(API_THREADS).thread_name("shoal-api").enable_all();
@@ -83,8 +83,7 @@ fn start_and_wait(args: &AgentArgs, out: &mut dyn Write) -> Result<ExitCode, Sta
     }
     let (cluster, join_command) = (config.cluster().to_owned(), JoinCommand::of(&config));
     let exit_after_leave = config.exit_after_leave;
-    let wiring = Wiring { runtime: runtime.handle(), log, interference: None };
-    let mut running = Shell::start_on(passed, config, wiring)?;
+    let mut running = Shell::start_on(passed, config, Wiring::new(runtime.handle()), log)?;
     notify(&[NotifyState::Ready]);
     // This thread handles signals, so it must get past an output that nobody reads.
     LOG_QUEUE.drain();

@@ -35,16 +35,14 @@ pub struct Wiring<'a> {
     /// readers cannot delay the answer to a probe. Because that thread is the only one, the protocol needs no
     /// locks.
     pub runtime: &'a Handle,
-    /// Changes the log level, if this agent may do so.
-    pub log: Option<LogControl>,
     /// Intercepts the agent's traffic and scheduling in demonstrations and tests.
     pub interference: Option<Arc<dyn Interference>>,
 }
 
 impl<'a> Wiring<'a> {
-    /// An agent without control of the log.
+    /// The wiring of an agent without interference.
     pub fn new(runtime: &'a Handle) -> Self {
-        Self { runtime, log: None, interference: None }
+        Self { runtime, interference: None }
     }
 }
 
@@ -78,16 +76,18 @@ impl Shell {
     /// Starts an agent. When this returns, the sockets are bound, the registrations are restored, and the API
     /// answers.
     pub fn start(config: AgentConfig, wiring: Wiring<'_>) -> Result<Running, StartError> {
-        Self::start_on(PassedSockets::default(), config, wiring)
+        Self::start_on(PassedSockets::default(), config, wiring, None)
     }
 
-    /// Like [`Self::start`], on the sockets of the service manager where they fit.
+    /// Like [`Self::start`], on the sockets of the service manager where they fit. `log` lets a reload change the
+    /// log level.
     pub(super) fn start_on(
         passed: PassedSockets,
         config: AgentConfig,
         wiring: Wiring<'_>,
+        log: Option<LogControl>,
     ) -> Result<Running, StartError> {
-        let Wiring { runtime, log, interference } = wiring;
+        let Wiring { runtime, interference } = wiring;
         let mut addresses = AgentAddresses::find(&config)?;
         let bound = BoundNode::new(setup(&config, &addresses))?;
         let listeners = Listeners::open(passed, &config, &addresses)?;

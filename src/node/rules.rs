@@ -7,7 +7,7 @@ use std::net::Ipv6Addr;
 pub(crate) const CLUSTER: &str = "shoal";
 pub(crate) const CLUSTER_WANT: &str = "1 to 128 letters, digits, '-', '_' or '.'";
 /// Maximum number of tags of a node.
-pub const TAGS_MAX: usize = 64;
+pub(crate) const TAGS_MAX: usize = 64;
 const TAG_KEY_BYTES_MAX: usize = 128;
 const TAG_VALUE_BYTES_MAX: usize = 512;
 

@@ -40,7 +40,7 @@ pub(super) async fn serve(args: SandboxArgs, out: &mut dyn Write) -> anyhow::Res
     } else {
         "info"
     });
-    LogControl::install_queued(level, LogFormat::Text)?;
+    LogControl::install(level, LogFormat::Text)?;
     let cluster = Arc::new(Mutex::new(SandboxCluster::new(isolated)));
     let mut status = ExitCode::SUCCESS;
     let report = async {

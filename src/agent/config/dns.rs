@@ -18,7 +18,7 @@ const SERVICE_TTL_WANT: &str =
 
 /// The address and options of the DNS server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DnsConfig {
+pub(crate) struct DnsConfig {
     pub(super) addr: Option<Place>,
     pub(super) options: Options,
 }
@@ -61,12 +61,12 @@ impl DnsConfig {
     }
 
     /// The address of the DNS server for UDP and TCP, if it is configured.
-    pub const fn addr(&self) -> Option<&Place> {
+    pub(crate) const fn addr(&self) -> Option<&Place> {
         self.addr.as_ref()
     }
 
     /// The options of the DNS server.
-    pub const fn options(&self) -> &Options {
+    pub(crate) const fn options(&self) -> &Options {
         &self.options
     }
 

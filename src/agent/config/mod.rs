@@ -36,16 +36,16 @@ mod tests;
 mod tokens;
 mod transition;
 
-pub use crate::node::GOSSIP_PORT;
-pub use crate::node::net::address::JoinAddress;
-pub use crate::node::net::place::Place;
-pub use crate::node::rules::TAGS_MAX;
-pub use dns::DnsConfig;
+pub(crate) use crate::node::GOSSIP_PORT;
+pub(crate) use crate::node::net::address::JoinAddress;
+pub(crate) use crate::node::net::place::Place;
+pub(crate) use crate::node::rules::TAGS_MAX;
+pub(crate) use dns::DnsConfig;
 pub use fault::ConfigFault;
 pub(super) use join_command::JoinCommand;
 pub(super) use links::LinkConfig;
 pub use raw::Origin;
-pub use remark::Remark;
+pub(crate) use remark::Remark;
 
 use super::args::AgentArgs;
 use super::listeners::ListenerKind;
@@ -82,7 +82,7 @@ const SOCKET_PATH_BYTES_MAX: usize = 107;
 
 /// A timing preset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Profile {
+pub(crate) enum Profile {
     /// [`Settings::lan`].
     Lan,
     /// [`Settings::fast`].
@@ -112,7 +112,7 @@ const PACKAGE_DIR: &str = "/etc/shoal";
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LogFormat {
+pub(crate) enum LogFormat {
     /// Text for people.
     Text,
     /// One JSON object per line.
@@ -123,14 +123,14 @@ const LOG_FORMATS: [(&str, LogFormat); 2] = [("text", LogFormat::Text), ("json",
 
 /// A group with its name and number.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SocketGroup {
+pub(crate) struct SocketGroup {
     name: String,
     gid: u32,
 }
 
 impl SocketGroup {
     /// Its number (GID).
-    pub const fn gid(&self) -> u32 {
+    pub(crate) const fn gid(&self) -> u32 {
         self.gid
     }
 }
@@ -211,7 +211,7 @@ impl AgentConfig {
     }
 
     /// Reads the same files again, with the same flags.
-    pub fn reread(&self) -> Result<Self, ConfigFault> {
+    pub(crate) fn reread(&self) -> Result<Self, ConfigFault> {
         let new = self.load_again()?;
         self.stays_closed_with(&new)?;
         // A problem that the agent started with must not prevent a reload.
@@ -376,43 +376,43 @@ impl AgentConfig {
     }
 
     /// This node's name.
-    pub const fn node(&self) -> &NodeName {
+    pub(crate) const fn node(&self) -> &NodeName {
         &self.node
     }
     /// The name of the cluster.
-    pub fn cluster(&self) -> &str {
+    pub(crate) fn cluster(&self) -> &str {
         &self.cluster
     }
     /// The address at which gossip is received. With port 0 the system chooses one.
-    pub const fn bind(&self) -> &Place {
+    pub(crate) const fn bind(&self) -> &Place {
         &self.bind
     }
     /// The address that other nodes are given, if it differs from the bound one. Port 0 means the bound port.
-    pub const fn advertise(&self) -> Option<&Place> {
+    pub(crate) const fn advertise(&self) -> Option<&Place> {
         self.advertise.as_ref()
     }
     /// The agents through which this one joins the cluster.
-    pub fn join(&self) -> &[JoinAddress] {
+    pub(crate) fn join(&self) -> &[JoinAddress] {
         &self.join
     }
     /// The path of the API's Unix socket.
-    pub fn socket(&self) -> &Path {
+    pub(crate) fn socket(&self) -> &Path {
         &self.socket
     }
     /// The permission bits of that socket.
-    pub const fn socket_mode(&self) -> u32 {
+    pub(crate) const fn socket_mode(&self) -> u32 {
         self.socket_mode
     }
     /// The group of that socket, if it is configured.
-    pub const fn socket_group(&self) -> Option<&SocketGroup> {
+    pub(crate) const fn socket_group(&self) -> Option<&SocketGroup> {
         self.socket_group.as_ref()
     }
     /// The address of the API over TCP, if it is configured.
-    pub const fn http(&self) -> Option<&Place> {
+    pub(crate) const fn http(&self) -> Option<&Place> {
         self.access.http.as_ref()
     }
     /// The address for xDS alone, if it is configured.
-    pub const fn xds(&self) -> Option<&Place> {
+    pub(crate) const fn xds(&self) -> Option<&Place> {
         self.access.xds.as_ref()
     }
     /// The address for metrics alone, if it is configured.
@@ -429,19 +429,19 @@ impl AgentConfig {
         &self.access
     }
     /// The configuration of the DNS server.
-    pub const fn dns(&self) -> &DnsConfig {
+    pub(crate) const fn dns(&self) -> &DnsConfig {
         &self.dns
     }
     /// The directory for the agent's state. `None` keeps the state in memory only.
-    pub fn data_dir(&self) -> Option<&Path> {
+    pub(crate) fn data_dir(&self) -> Option<&Path> {
         self.data_dir.as_deref()
     }
     /// The keys of the key file. The primary key is the first one.
-    pub fn keys(&self) -> &[KeyMaterial] {
+    pub(crate) fn keys(&self) -> &[KeyMaterial] {
         &self.keys
     }
     /// Whether gossip may leave this host unencrypted.
-    pub const fn allow_plaintext(&self) -> bool {
+    pub(crate) const fn allow_plaintext(&self) -> bool {
         self.allow_plaintext
     }
     /// The change of the cluster's name or key in which this host takes part.
@@ -453,11 +453,11 @@ impl AgentConfig {
         &self.templates
     }
     /// Warnings and problems that do not prevent the agent from starting.
-    pub fn remarks(&self) -> &[Remark] {
+    pub(crate) fn remarks(&self) -> &[Remark] {
         &self.remarks
     }
     /// The node's tags.
-    pub const fn tags(&self) -> &BTreeMap<String, String> {
+    pub(crate) const fn tags(&self) -> &BTreeMap<String, String> {
         &self.tags
     }
     /// The links with other clusters.
@@ -473,20 +473,20 @@ impl AgentConfig {
         &self.queries
     }
     /// The log level, or filter directives.
-    pub fn log_level(&self) -> &str {
+    pub(crate) fn log_level(&self) -> &str {
         &self.log_level
     }
     /// The format of log lines.
-    pub const fn log_format(&self) -> LogFormat {
+    pub(crate) const fn log_format(&self) -> LogFormat {
         self.log_format
     }
     /// How many percent of a service's instances the failures of agents may withdraw.
-    pub const fn withdraw_max(&self) -> u8 {
+    pub(crate) const fn withdraw_max(&self) -> u8 {
         self.withdraw_max
     }
 
     /// For which answers the preference rule holds.
-    pub const fn preference(&self) -> PreferenceSettings {
+    pub(crate) const fn preference(&self) -> PreferenceSettings {
         self.preference
     }
     /// The settings of the history and of the metrics for services.
@@ -494,7 +494,7 @@ impl AgentConfig {
         self.on_call
     }
     /// The configuration of the protocol.
-    pub const fn core(&self) -> &Config {
+    pub(crate) const fn core(&self) -> &Config {
         &self.core
     }
 }

@@ -17,7 +17,7 @@ impl Remark {
     }
 
     /// Whether something cannot work as written.
-    pub const fn is_fault(&self) -> bool {
+    pub(crate) const fn is_fault(&self) -> bool {
         self.is_fault
     }
 

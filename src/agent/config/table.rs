@@ -150,7 +150,7 @@ impl AgentConfig {
     }
 
     /// Returns every key with its effective value. Reading the result as a file gives the same configuration.
-    pub fn to_toml(&self) -> toml::Table {
+    pub(crate) fn to_toml(&self) -> toml::Table {
         let entry = |setting: &Setting| Some((setting.key.to_owned(), (setting.show)(self)?));
         let mut table = SETTINGS.iter().filter_map(entry).collect();
         settings::show(&self.core, &mut table);
@@ -159,7 +159,7 @@ impl AgentConfig {
 
     /// Returns the same as text. Tables are written inline. Otherwise a setting that is added at the end
     /// would become a tag.
-    pub fn to_text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         let mut table = self.to_toml();
         let tables = [links::KEY, protect::KEY, queries::KEY, templates::KEY]
             .into_iter()
@@ -170,7 +170,7 @@ impl AgentConfig {
     }
 
     /// Returns the keys whose values differ.
-    pub fn differences(&self, other: &Self) -> Vec<String> {
+    pub(crate) fn differences(&self, other: &Self) -> Vec<String> {
         let (mine, theirs) = (self.to_toml(), other.to_toml());
         let mut keys: Vec<String> = mine.keys().chain(theirs.keys()).cloned().collect();
         keys.sort_unstable();

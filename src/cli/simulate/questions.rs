@@ -42,8 +42,7 @@ pub(super) fn answer(
     let mut has_failed = false;
     for (word, rehearsal, planned) in &asked {
         let results = run(planned, &rehearsal.file(), args, output)?;
-        let text = with_runs(&results, |runs| rehearsal.remedy_file_for_runs(runs))
-            .filter(|_| !results.has_failed());
+        let text = with_runs(&results, |runs| rehearsal.remedy_file(runs)).filter(|_| !results.has_failed());
         // A remedy can contradict other settings of the cluster.
         let remedy = text.and_then(|text| {
             Some((cluster.asking(word, &format!("{}-remedy", name_of(word)), &text, options).ok()?, text))
@@ -62,9 +61,9 @@ pub(super) fn answer(
             has_failed = true;
             continue;
         }
-        let answer = with_runs(&results, |runs| rehearsal.answer_for_runs(runs));
+        let answer = with_runs(&results, |runs| rehearsal.answer(runs));
         let advice = better.as_ref().and_then(|after| {
-            with_runs(&results, |before| with_runs(after, |after| rehearsal.advice_for_runs(before, after)))
+            with_runs(&results, |before| with_runs(after, |after| rehearsal.advice(before, after)))
         });
         let preface =
             PagePreface::of_question(&answer, advice.as_ref().map(|(Ok(it) | Err(it))| it.as_str()));

@@ -39,8 +39,7 @@ mod udp;
 #[cfg(all(test, feature = "agent"))]
 mod tests;
 
-pub(super) use runner::RunReport;
-pub use runner::Runner;
+pub(super) use runner::{RunReport, Runner};
 
 use crate::model::{ActiveCheck, CheckStatus, CheckTarget, without_passwords};
 use crate::node::subprocess::Subprocesses;
@@ -50,7 +49,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The result of one run of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
+pub(crate) struct Finding {
     /// The status of the target.
     pub status: CheckStatus,
     /// Text for users: the target's output, or the reason why it could not be reached.
@@ -69,7 +68,7 @@ impl Finding {
 
 /// Shared by all runs: the trusted certificates and the limits on their combined resources.
 #[derive(Debug, Default)]
-pub struct Context {
+pub(crate) struct Context {
     #[cfg(feature = "agent")]
     roots: tls::Roots,
     lookups: net::Lookups,
@@ -87,13 +86,13 @@ pub struct Context {
 impl Context {
     /// Creates a context that trusts the certificates of the system. They are read when a run first needs
     /// them, also from `SSL_CERT_FILE` and `SSL_CERT_DIR`, and again after a certificate was rejected.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::default()
     }
 
     /// Sets whether a UDP check fails if its target does not answer. By default it fails only if the port is closed.
     #[must_use]
-    pub fn with_udp_needs_answer(self, udp_needs_answer: bool) -> Self {
+    pub(crate) fn with_udp_needs_answer(self, udp_needs_answer: bool) -> Self {
         Self { udp_needs_answer, ..self }
     }
 
@@ -125,12 +124,9 @@ impl Context {
 /// Performs one run within [`ActiveCheck::timeout`]. If a program had to be killed, the run waits for its end
 /// for up to one more second. Must be called inside a tokio runtime with time and I/O enabled. Dropping the
 /// future ends the run and everything that it started.
-pub async fn run(check: &ActiveCheck, context: &Context) -> Finding {
-    run_and_leave(check, &context.for_one_run()).await.0
-}
-
-/// Like [`run`], but also returns processes that a script left behind. They are killed when the returned
-/// value is dropped or the timeout of the run has passed.
+///
+/// Also returns the processes that a script left behind. They are killed when the returned value is dropped or the
+/// timeout of the run has passed.
 async fn run_and_leave(check: &ActiveCheck, context: &Context) -> (Finding, Option<script::Rest>) {
     let (mut finding, rest) = ask(check, context).await;
     if context.is_resolving.load(Ordering::Relaxed) {

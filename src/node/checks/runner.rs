@@ -23,31 +23,25 @@ use tokio::task::AbortHandle;
 /// A server hangs if its queue of new connections has not shrunk after this time.
 const ACCEPTS_WITHIN: Duration = Duration::from_secs(1);
 
-/// The result of a run: the check, the number that was passed to [`Runner::start`], and the finding.
-pub type Outcome = (CheckId, u64, Finding);
-
-/// An [`Outcome`], and whether it says anything about the target.
+/// The result of a run.
 #[derive(Debug)]
 pub(in crate::node) struct RunReport {
-    pub(in crate::node) outcome: Outcome,
+    pub(in crate::node) check: CheckId,
+    /// The number that was passed to [`Runner::start`].
+    pub(in crate::node) number: u64,
+    pub(in crate::node) finding: Finding,
     /// False if the agent itself lacked a descriptor, port or process, unless it has found the server unhealthy in another way.
     pub(in crate::node) is_conclusive: bool,
-}
-
-#[derive(Debug, Clone)]
-enum OutcomeSink {
-    Outcomes(mpsc::Sender<Outcome>),
-    Reports(mpsc::Sender<RunReport>),
 }
 
 /// Runs checks as tasks of a runtime. Dropping it ends all runs; their programs have been killed when the
 /// drop returns.
 #[derive(Debug)]
-pub struct Runner {
+pub(in crate::node) struct Runner {
     runtime: Handle,
     context: Context,
     permits: Arc<Semaphore>,
-    outcomes: OutcomeSink,
+    outcomes: mpsc::Sender<RunReport>,
     /// Opened before they are needed, because no descriptor may be left by then.
     listeners: Option<Arc<Mutex<TcpListeners>>>,
     /// The latest run of each check, whether it has ended or not.
@@ -57,41 +51,24 @@ pub struct Runner {
 impl Runner {
     /// The default limit of concurrent runs. Each run uses one or two file descriptors, and a process if it
     /// is a script.
-    pub const RUNS_MAX: usize = 64;
+    pub(in crate::node) const RUNS_MAX: usize = 64;
 
     /// Creates a runner for at most `runs_max` concurrent runs (at least 1), and the channel that receives
     /// their outcomes. A run counts as active until its outcome fits into the channel.
-    pub fn new(runtime: Handle, context: Context, runs_max: usize) -> (Self, mpsc::Receiver<Outcome>) {
+    pub(in crate::node) fn new(
+        runtime: Handle,
+        context: Context,
+        runs_max: usize,
+    ) -> (Self, mpsc::Receiver<RunReport>) {
         let runs_max = runs_max.max(1);
         let (outcomes, receiver) = mpsc::channel(runs_max);
-        (Self::with_sink(runtime, context, runs_max, OutcomeSink::Outcomes(outcomes)), receiver)
-    }
-
-    /// Like [`Self::new`], with the default limit.
-    pub(in crate::node) fn reporting(runtime: Handle, context: Context) -> (Self, mpsc::Receiver<RunReport>) {
-        let (reports, receiver) = mpsc::channel(Self::RUNS_MAX);
-        (Self::with_sink(runtime, context, Self::RUNS_MAX, OutcomeSink::Reports(reports)), receiver)
-    }
-
-    fn with_sink(runtime: Handle, context: Context, runs_max: usize, outcomes: OutcomeSink) -> Self {
-        Self {
-            runtime,
-            context,
-            permits: Arc::new(Semaphore::new(runs_max)),
-            outcomes,
-            listeners: None,
-            runs: BTreeMap::new(),
-        }
+        let permits = Arc::new(Semaphore::new(runs_max));
+        (Self { runtime, context, permits, outcomes, listeners: None, runs: BTreeMap::new() }, receiver)
     }
 
     /// Starts or queues a run. `number` is returned with the outcome. If the same check already has an active
-    /// run, that run is ended without an outcome.
-    pub fn start(&mut self, id: CheckId, number: u64, spec: Arc<ActiveCheck>) {
-        self.start_for_server(id, number, spec, None);
-    }
-
-    /// Like [`Self::start`], for a check whose server listens on this host's TCP port `port`.
-    pub(in crate::node) fn start_for_server(
+    /// run, that run is ended without an outcome. `port` is the TCP port of this host on which the check's server listens.
+    pub(in crate::node) fn start(
         &mut self,
         id: CheckId,
         number: u64,
@@ -138,12 +115,8 @@ impl Runner {
                 is_conclusive = true;
                 finding = fault;
             }
-            let outcome = (check, number, finding);
             // Sending fails only when the agent is ending.
-            match outcomes {
-                OutcomeSink::Outcomes(sender) => drop(sender.send(outcome).await),
-                OutcomeSink::Reports(sender) => drop(sender.send(RunReport { outcome, is_conclusive }).await),
-            }
+            outcomes.send(RunReport { check, number, finding, is_conclusive }).await.ok();
             drop(permit);
             // The next run of this check aborts this task if leftover processes are still running.
             if let Some(rest) = rest {
@@ -159,7 +132,7 @@ impl Runner {
     /// Ends the active or queued run of a check and kills its program. An outcome that is already in the
     /// channel is still delivered; its number shows that it is outdated. Must be called for every check that
     /// is removed.
-    pub fn forget(&mut self, id: &CheckId) {
+    pub(in crate::node) fn forget(&mut self, id: &CheckId) {
         if let Some(run) = self.runs.remove(id) {
             run.abort();
         }

@@ -43,7 +43,7 @@ impl HealthChecks {
         runtime: Handle,
     ) -> Self {
         let context = Context::new().with_udp_needs_answer(rules.udp_needs_answer);
-        let (runner, outcomes) = Runner::reporting(runtime, context);
+        let (runner, outcomes) = Runner::new(runtime, context, Runner::RUNS_MAX);
         Self { registrars, eof_survey, runner, outcomes, rules, next_warning: Instant::START }
     }
 
@@ -61,7 +61,7 @@ impl HealthChecks {
             ));
         }
         let port = local_port(id, agent).filter(|_| !matches!(check.target, CheckTarget::Udp { .. }));
-        self.runner.start_for_server(id.clone(), number, check, port);
+        self.runner.start(id.clone(), number, check, port);
         Ok(())
     }
 
@@ -71,8 +71,8 @@ impl HealthChecks {
     }
 
     pub(super) fn finish(&mut self, report: RunReport, agent: &mut Agent, now: Instant) {
-        let (id, number, Finding { status, output }) = report.outcome;
-        if !report.is_conclusive {
+        let RunReport { check: id, number, finding: Finding { status, output }, is_conclusive } = report;
+        if !is_conclusive {
             if self.next_warning <= now {
                 self.next_warning = now + WARNING_GAP;
                 tracing::warn!(

@@ -28,19 +28,19 @@ pub(crate) fn with_port(text: &str, port: u16) -> Option<SocketAddr> {
 
 /// An agent to join through: an IP address, or a name that is resolved at each attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinAddress {
+pub(crate) struct JoinAddress {
     host: String,
     port: u16,
 }
 
 impl JoinAddress {
     /// The name or address to resolve.
-    pub fn host(&self) -> &str {
+    pub(crate) fn host(&self) -> &str {
         &self.host
     }
 
     /// The port; the default is [`GOSSIP_PORT`].
-    pub const fn port(&self) -> u16 {
+    pub(crate) const fn port(&self) -> u16 {
         self.port
     }
 }

@@ -14,7 +14,7 @@ const INTERFACE_BYTES_MAX: usize = 15;
 
 /// An address of this host and a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub(crate) struct Place {
     host: Which,
     port: u16,
 }
@@ -58,12 +58,12 @@ impl Place {
     }
 
     /// The port. With 0 the system chooses one.
-    pub const fn port(&self) -> u16 {
+    pub(crate) const fn port(&self) -> u16 {
         self.port
     }
 
     /// The IP address, if the text contains one.
-    pub const fn ip(&self) -> Option<IpAddr> {
+    pub(crate) const fn ip(&self) -> Option<IpAddr> {
         match self.host {
             Which::Fixed(ip, _) => Some(ip),
             Which::Interface(_) | Which::Network(..) | Which::Private => None,
@@ -71,7 +71,7 @@ impl Place {
     }
 
     /// Whether it can only select a loopback address, which other hosts cannot reach.
-    pub fn is_loopback(&self) -> bool {
+    pub(crate) fn is_loopback(&self) -> bool {
         match self.host {
             Which::Fixed(ip, _) => ip.is_loopback(),
             Which::Network(Subnet { ip: IpAddr::V4(ip), bits }) => ip.is_loopback() && bits >= 8,
@@ -81,7 +81,7 @@ impl Place {
     }
 
     /// Whether it selects all addresses of the host.
-    pub fn is_unspecified(&self) -> bool {
+    pub(crate) fn is_unspecified(&self) -> bool {
         self.ip().is_some_and(|ip| ip.is_unspecified())
     }
 }

@@ -111,11 +111,11 @@ pub struct Settings {
 }
 
 /// Smallest datagram that carries every fixed-size frame.
-pub const DATAGRAM_BYTES_MIN: usize = 1_200;
+pub(crate) const DATAGRAM_BYTES_MIN: usize = 1_200;
 /// Largest datagram: what UDP over IPv4 can carry.
 pub const DATAGRAM_BYTES_MAX: usize = 65_507;
 /// Largest record that chunked pulls can carry.
-pub const RECORD_BYTES_MAX: usize = 16 * 1024;
+pub(crate) const RECORD_BYTES_MAX: usize = 16 * 1024;
 
 /// The membership protocol. Real agents use [`Self::Shoal`]. The others leave out what Shoal adds, and serve
 /// for comparison in simulations.
@@ -388,7 +388,7 @@ impl Config {
 
     /// How often a rumour is sent in a cluster of `live` members: `4 * ceil(log10(n + 1))`, and at least 12.
     /// With fewer, small clusters lose rumours.
-    pub fn transmissions(&self, live: usize) -> u32 {
+    pub(crate) fn transmissions(&self, live: usize) -> u32 {
         let log = ((live + 1) as f64).log10().ceil() as u32;
         (4 * log).max(12)
     }

@@ -25,11 +25,11 @@ impl Eq for Coordinate {}
 
 impl Coordinate {
     /// The error of an unmeasured coordinate; also the maximum.
-    pub const ERROR_MAX: f64 = 1.5;
+    pub(crate) const ERROR_MAX: f64 = 1.5;
     /// The minimum height, in seconds: every host has some access link.
-    pub const HEIGHT_MIN_S: f64 = 1e-5;
+    pub(crate) const HEIGHT_MIN_S: f64 = 1e-5;
     /// The maximum absolute value of a component, a height or an adjustment, in seconds.
-    pub const SECONDS_MAX: f64 = 10.0;
+    pub(crate) const SECONDS_MAX: f64 = 10.0;
 
     /// The coordinate with which every node starts.
     pub const ORIGIN: Self = Self {
@@ -79,7 +79,7 @@ impl Coordinate {
     }
 
     /// Distance in the space plus both heights, in seconds, without the adjustments.
-    pub fn raw_distance_s(&self, other: &Self) -> f64 {
+    pub(crate) fn raw_distance_s(&self, other: &Self) -> f64 {
         let squares = self.vec.iter().zip(&other.vec).map(|(a, b)| (a - b) * (a - b));
         squares.sum::<f64>().sqrt() + self.height + other.height
     }
@@ -93,7 +93,7 @@ impl Coordinate {
     }
 
     /// The estimated round-trip time. It is symmetric.
-    pub fn rtt_to(&self, other: &Self) -> Duration {
+    pub(crate) fn rtt_to(&self, other: &Self) -> Duration {
         Duration::from_secs_f64(self.distance_s(other))
     }
 }

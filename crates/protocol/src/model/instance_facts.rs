@@ -156,7 +156,7 @@ impl InstanceFacts {
     }
 
     /// The holder with this number, to change it.
-    pub fn holder_mut(&mut self, number: u64) -> Option<&mut Holder> {
+    pub(crate) fn holder_mut(&mut self, number: u64) -> Option<&mut Holder> {
         self.holders.iter_mut().find(|holder| holder.number == number)
     }
 
@@ -307,17 +307,17 @@ impl FactTable {
     }
 
     /// Remembers that a holder was released.
-    pub fn add_released(&mut self, number: u64, has_crashed: bool) {
+    pub(crate) fn add_released(&mut self, number: u64, has_crashed: bool) {
         push_bounded(Arc::make_mut(&mut self.released), (number, has_crashed), RELEASED_MAX);
     }
 
     /// The instances of the definition files, including those that an operator has deregistered since.
-    pub fn file_services(&self) -> &[ServiceDefinition] {
+    pub(crate) fn file_services(&self) -> &[ServiceDefinition] {
         self.files.as_ref().map_or(&[], |files| &files.services)
     }
 
     /// Remembers the definition files.
-    pub fn set_files(&mut self, files: &Arc<FileDefinitions>) {
+    pub(crate) fn set_files(&mut self, files: &Arc<FileDefinitions>) {
         self.files = (!files.services.is_empty()).then(|| Arc::clone(files));
     }
 

@@ -122,7 +122,7 @@ impl LocalChecks {
     }
 
     /// The check with the earliest deadline, and that deadline.
-    pub fn next_due(&self) -> Option<(Instant, &Arc<LocalCheck>)> {
+    pub(crate) fn next_due(&self) -> Option<(Instant, &Arc<LocalCheck>)> {
         let (at, id) = self.by_deadline.get_min()?;
         Some((*at, self.table.get(id)?))
     }

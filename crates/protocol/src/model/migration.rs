@@ -52,7 +52,7 @@ impl MigrationNotice {
     }
 
     /// Adds the notice to a node's record.
-    pub fn add_to(&self, node: &mut NodeRecord) {
+    pub(crate) fn add_to(&self, node: &mut NodeRecord) {
         let flags = u8::from(self.changes_keys) * CHANGES_KEYS
             + u8::from(self.changes_name) * CHANGES_NAME
             + u8::from(self.is_mismatched) * IS_MISMATCHED;

@@ -95,7 +95,7 @@ impl NodeRecord {
     }
 
     /// Whether the node relays records along trees.
-    pub fn is_relay(&self) -> bool {
+    pub(crate) fn is_relay(&self) -> bool {
         self.extensions.contains_key(&RELAY_FIELD)
     }
 
@@ -138,7 +138,7 @@ impl NodeRecord {
     }
 
     /// Sets the node's `suspicion_min`. The default takes no room in the record.
-    pub fn set_suspicion_min(&mut self, value: Duration) {
+    pub(crate) fn set_suspicion_min(&mut self, value: Duration) {
         if value == SUSPICION_MIN {
             self.extensions.remove(&SUSPICION_MIN_FIELD);
         } else {

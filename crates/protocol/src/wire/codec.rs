@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Maximum memory that decoding one value may claim, in bytes.
-pub const DECODE_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const DECODE_BYTES_MAX: usize = 64 * 1024;
 
 const CONFIG: Configuration<LittleEndian, Varint, Limit<DECODE_BYTES_MAX>> =
     bincode::config::standard().with_limit::<DECODE_BYTES_MAX>();

@@ -21,7 +21,7 @@ use bytes::BufMut;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Size of an encoded coordinate, in bytes.
-pub const COORDINATE_BYTES: usize = 1 + 2 * COORDINATE_DIMENSIONS + 2 + 2 + 1;
+pub(crate) const COORDINATE_BYTES: usize = 1 + 2 * COORDINATE_DIMENSIONS + 2 + 2 + 1;
 const SCALE_MAX: u8 = 9;
 const ERROR_UNITS: f64 = 128.0;
 const MICROS_PER_S: f64 = 1e6;

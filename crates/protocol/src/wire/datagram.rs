@@ -23,7 +23,7 @@ use crate::model::KeyId;
 
 const MAGIC: [u8; 2] = *b"Sh";
 /// Version of the datagram layout.
-pub const PROTOCOL_VERSION: u8 = 1;
+pub(crate) const PROTOCOL_VERSION: u8 = 1;
 /// Size of the header before the first frame, in bytes.
 pub const HEADER_BYTES: usize = 27;
 

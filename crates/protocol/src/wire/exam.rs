@@ -55,4 +55,4 @@ pub enum Exam {
 }
 
 /// The last bits of a question's number. They distinguish the questions of one diagnostic.
-pub const QUESTION_BITS: u32 = 0b111;
+pub(crate) const QUESTION_BITS: u32 = 0b111;

@@ -27,7 +27,7 @@ pub use super::messages::{
 pub const AGE_UNKNOWN: u32 = u32::MAX;
 
 /// Size of a frame without its body, in bytes.
-pub const FRAME_OVERHEAD_BYTES: usize = 3;
+pub(crate) const FRAME_OVERHEAD_BYTES: usize = 3;
 
 /// The number of [`Frame::Padding`], the only frame whose body is not an encoded value.
 const PADDING: u8 = 26;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// Entry kind of parts.
 pub const PART_KIND: u8 = 3;
 /// Maximum number of parts of one service.
-pub const PARTS_MAX: usize = 7;
+pub(crate) const PARTS_MAX: usize = 7;
 /// The extension field of a service that identifies its parts: their hash, and how many there are.
 const PARTS_FIELD: u16 = 1;
 /// Length of the suffix that turns the service's id into that of a part: a colon, the hash and the part's

@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// Entry kind of everything in this module.
-pub const LINKED_KIND: u8 = 6;
+pub(crate) const LINKED_KIND: u8 = 6;
 /// Separates the parts of an id. No name contains a control character.
 const SEPARATOR: char = '\n';
 /// Maximum length of an entry's id, in bytes.

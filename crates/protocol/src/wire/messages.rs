@@ -29,7 +29,7 @@ impl Epoch {
     }
 
     /// Whether a node may have this epoch's generation.
-    pub const fn is_plausible(self) -> bool {
+    pub(crate) const fn is_plausible(self) -> bool {
         self.generation().0 <= Generation::MAX.0
     }
 }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// Maximum size of the frames inside a packed frame, in bytes before compression.
-pub const PACKED_BYTES_MAX: usize = 16 * 1024;
+pub(crate) const PACKED_BYTES_MAX: usize = 16 * 1024;
 
 /// Frames that are encoded one after the other and compressed as one LZ4 block.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ impl Packed {
     }
 
     /// Size of the body of the frame, in bytes.
-    pub fn body_bytes(&self) -> usize {
+    pub(crate) fn body_bytes(&self) -> usize {
         self.0.len() + if self.0.len() < 251 { 1 } else { 3 }
     }
 
@@ -55,7 +55,7 @@ impl Packed {
 
 /// Gives all records of one owner the newest head among them. It is as true as their own, and equal heads
 /// take no room when they are packed.
-pub fn share_heads(records: &mut [Record]) {
+pub(crate) fn share_heads(records: &mut [Record]) {
     let mut newest: Vec<super::frame::Head> = Vec::new();
     for Record { head, .. } in records.iter() {
         match newest.iter_mut().find(|h| (h.owner, h.generation) == (head.owner, head.generation)) {

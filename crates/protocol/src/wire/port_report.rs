@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Entry kind of reports. The id of the entry is the key of the node in hex.
-pub const PORT_REPORT_KIND: u8 = 4;
+pub(crate) const PORT_REPORT_KIND: u8 = 4;
 
 /// Entry kind with which a node says that its healthy server at a port ignores EOF.
 const HANDSHAKE_PORT_KIND: u8 = 10;
@@ -78,12 +78,12 @@ impl ServerFindings {
 }
 
 /// The key of the report about a node.
-pub fn report_key(subject: NodeKey) -> EntryKey {
+pub(crate) fn report_key(subject: NodeKey) -> EntryKey {
     EntryKey::Unknown(PORT_REPORT_KIND, Arc::from(format!("{:016x}", subject.0)))
 }
 
 /// The node that a report is about; `None` if this is not the key of a report.
-pub fn subject_of(key: &EntryKey) -> Option<NodeKey> {
+pub(crate) fn subject_of(key: &EntryKey) -> Option<NodeKey> {
     let EntryKey::Unknown(PORT_REPORT_KIND, id) = key else { return None };
     let subject = NodeKey(u64::from_str_radix(id, 16).ok()?);
     (report_key(subject) == *key).then_some(subject)

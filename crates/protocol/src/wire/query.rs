@@ -5,7 +5,7 @@ use crate::model::{EntryKey, PreparedQuery};
 use std::sync::Arc;
 
 /// Entry kind of prepared queries. The id of the entry is the name in lower case.
-pub const QUERY_KIND: u8 = 7;
+pub(crate) const QUERY_KIND: u8 = 7;
 
 /// The key of the entry that holds the query with this name.
 pub fn entry_key(name: &str) -> EntryKey {

@@ -131,7 +131,7 @@ fn check_bytes(check: &PackedCheck) -> Vec<u8> {
 }
 
 /// The kind of entries that are instances.
-pub const SERVICE_KIND: u8 = 1;
+pub(crate) const SERVICE_KIND: u8 = 1;
 /// The kind of a check.
 pub(crate) const CHECK_KIND: u8 = 2;
 
@@ -291,7 +291,7 @@ fn pack_decoded(key: &EntryKey, entry: &Entry, body: &[u8]) -> PackedEntry {
 /// Packs the entry that `owner` wrote, whatever its bytes are. An entry is kept hidden if this version cannot
 /// read it or does not show its texts (see [`ServiceRecord::check_texts`]). Other agents may be able to read
 /// it, so it is relayed unchanged.
-pub fn pack_or_hide(owner: NodeKey, key: &EntryKey, body: &[u8]) -> PackedEntry {
+pub(crate) fn pack_or_hide(owner: NodeKey, key: &EntryKey, body: &[u8]) -> PackedEntry {
     let (kind, id) = key_parts(key);
     if kind > LAST_KIND {
         return PackedEntry::raw(kind, id, body);

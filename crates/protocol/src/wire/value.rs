@@ -8,7 +8,7 @@ use crate::model::{EntryKey, ValueKey};
 use std::sync::Arc;
 
 /// Entry kind of values.
-pub const VALUE_KIND: u8 = 5;
+pub(crate) const VALUE_KIND: u8 = 5;
 
 /// The key of the entry that holds the value with this key.
 pub fn entry_key(key: &ValueKey) -> EntryKey {

@@ -168,7 +168,7 @@ impl Metrics {
     }
 
     /// Time from each crash to the last agent that shows it, one sample per crash that all agents detected.
-    pub fn full_detection(&self) -> Distribution {
+    pub(crate) fn full_detection(&self) -> Distribution {
         self.each(DepartureKind::Crashed, Departure::full)
     }
 

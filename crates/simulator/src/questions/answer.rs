@@ -84,36 +84,21 @@ impl Rehearsal {
         format!("{}{}", self.head, self.faults)
     }
 
-    /// The same with the remedy; `None` if there is none, or if `figures` show no harm.
-    pub fn remedy_file(&self, figures: FigureSource<'_>) -> Option<String> {
-        self.remedy_file_for_runs(&[figures])
-    }
-
-    /// Like [`Self::remedy_file`], for the figures of several runs. Harm in any of them counts.
-    pub fn remedy_file_for_runs(&self, runs: &[FigureSource<'_>]) -> Option<String> {
+    /// The same with the remedy; `None` if there is none, or if none of the `runs` shows harm.
+    pub fn remedy_file(&self, runs: &[FigureSource<'_>]) -> Option<String> {
         let remedy = self.remedy.as_ref().filter(|_| runs.iter().any(|run| self.harm(run) > 0.0))?;
         Some(format!("{}{}", self.head, remedy.faults))
     }
 
-    /// What happens in one run, in a few sentences.
-    pub fn answer(&self, figures: FigureSource<'_>) -> String {
-        self.answer_for_runs(&[figures])
-    }
-
     /// What happens in the typical and in the worst of several runs.
-    pub fn answer_for_runs(&self, runs: &[FigureSource<'_>]) -> String {
+    pub fn answer(&self, runs: &[FigureSource<'_>]) -> String {
         let sentences = [&format!("{}.", self.premise), &self.effects(runs), &self.remark, &self.assumption];
         Vec::from_iter(sentences.into_iter().filter(|it| !it.is_empty()).map(String::as_str)).join(" ")
     }
 
-    /// What the remedy achieves and costs; `None` if it achieves too little, or does other harm.
-    pub fn advice(&self, before: FigureSource<'_>, after: FigureSource<'_>) -> Option<String> {
-        self.advice_for_runs(&[before], &[after])?.ok()
-    }
-
-    /// Like [`Self::advice`], for the same seeds without and with the remedy. The error says why the remedy is not
+    /// What the remedy achieves and costs, given the same seeds without and with it. The error says why the remedy is not
     /// advised. `None` if the question has no remedy.
-    pub fn advice_for_runs(
+    pub fn advice(
         &self,
         before: &[FigureSource<'_>],
         after: &[FigureSource<'_>],

@@ -18,7 +18,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 /// The forms of all questions.
-pub const FORMS: &str = "host-dies, zone-cut[=ZONE], power-loss[=HOSTS], migration[=PAUSE], upgrade[=STEP%], \
+pub(crate) const FORMS: &str = "host-dies, zone-cut[=ZONE], power-loss[=HOSTS], migration[=PAUSE], upgrade[=STEP%], \
                          deployment[=SERVICE] or noisy-rack[=LOSS%]";
 
 /// A question. `None` leaves the choice to the description of the cluster.

@@ -35,10 +35,9 @@ fn ask(question: &str, cluster: &str) -> String {
     let rehearsal = rehearsal(question, cluster).expect("it applies");
     let report = run(&rehearsal.file(), cluster);
     let before = |name: &str| report.figure(name);
-    let better = rehearsal.remedy_file(&before).map(|text| run(&text, cluster));
-    let advice =
-        better.and_then(|after| rehearsal.advice_for_runs(&[&before], &[&|name| after.figure(name)]));
-    format!("{}\n{}", rehearsal.answer(&before), advice.map(|(Ok(it) | Err(it))| it).unwrap_or_default())
+    let better = rehearsal.remedy_file(&[&before]).map(|text| run(&text, cluster));
+    let advice = better.and_then(|after| rehearsal.advice(&[&before], &[&|name| after.figure(name)]));
+    format!("{}\n{}", rehearsal.answer(&[&before]), advice.map(|(Ok(it) | Err(it))| it).unwrap_or_default())
 }
 
 #[test]
@@ -83,7 +82,7 @@ fn each_question_gets_an_answer_and_only_advice_that_helps() {
 #[test]
 fn remedy_that_makes_more_calls_fail_is_not_advised() {
     let rehearsal = rehearsal("migration=6s", CLUSTER).expect("it applies");
-    let advice = rehearsal.advice_for_runs(&[&|_| Some(1.0)], &[&|_| Some(2.0)]);
+    let advice = rehearsal.advice(&[&|_| Some(1.0)], &[&|_| Some(2.0)]);
     let refusal = advice.expect("there is a remedy").expect_err("it does harm");
     assert!(
         refusal.starts_with("Not advised: with suspicion_min") && refusal.contains("more calls fail"),
@@ -136,7 +135,7 @@ fn sources<F: Fn(&str) -> Option<f64>>(runs: &[F]) -> Vec<FigureSource<'_>> {
 fn answer_gives_the_typical_and_the_worst_run() {
     let runs = [invented(0.0, 3.0, 0.0), invented(283.0, f64::INFINITY, 0.0), invented(0.0, 4.0, 0.0)];
     assert_eq!(
-        rehearsal("host-dies", CLUSTER).expect("applies").answer_for_runs(&sources(&runs)),
+        rehearsal("host-dies", CLUSTER).expect("applies").answer(&sources(&runs)),
         "A host dies. At 1,000 calls a second to web, none fails in a typical run, and 283 fail within 1.5 s in the worst \
          of 3. All agents show the failure after 4 s, but in 1 of 3 runs some agent does not show the failure. \
          The file has no callers of web, so 1,000 calls a second without retries are assumed."
@@ -157,10 +156,10 @@ fn answers_deny_only_what_no_run_saw_and_advice_never_does_more_harm() {
                 [old, new].map(|runs| runs.map(|(failed, hosts)| invented(failed, 3.0, hosts)));
             let sum =
                 |runs: [(f64, f64); 5]| runs.iter().fold((0.0, 0.0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
-            let answer = rehearsal.answer_for_runs(&sources(&before));
+            let answer = rehearsal.answer(&sources(&before));
             assert_eq!(answer.contains("No call to"), sum(old).0 == 0.0, "{answer}");
             assert!(!answer.contains("No live host") || sum(old).1 == 0.0, "{answer}");
-            if let Some(Ok(advice)) = rehearsal.advice_for_runs(&sources(&before), &sources(&after)) {
+            if let Some(Ok(advice)) = rehearsal.advice(&sources(&before), &sources(&after)) {
                 advised += 1;
                 assert!(
                     sum(new).0 <= sum(old).0 && sum(new).1 <= sum(old).1 && sum(new) != sum(old),

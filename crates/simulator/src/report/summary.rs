@@ -97,7 +97,7 @@ impl<'a> Summary<'a> {
     }
 
     /// Groups the runs by mode alone, over all points of a grid.
-    pub fn by_mode(outcome: &'a Outcome) -> Self {
+    pub(crate) fn by_mode(outcome: &'a Outcome) -> Self {
         Self::grouped(outcome, |_| &NO_PARAMETERS)
     }
 
@@ -129,7 +129,7 @@ impl<'a> Summary<'a> {
 
     /// The group with the same parameters in the baseline mode; `None` if `group` is itself in the baseline
     /// mode.
-    pub fn baseline_of(&self, group: &Group<'_>) -> Option<&Group<'a>> {
+    pub(crate) fn baseline_of(&self, group: &Group<'_>) -> Option<&Group<'a>> {
         if group.mode == self.baseline {
             return None;
         }

@@ -93,7 +93,6 @@ pub struct Scenario {
     parameters: BTreeMap<String, String>,
     replay: Option<String>,
     sample_every: Option<Duration>,
-    batches_from: Option<Duration>,
     logged: bool,
     is_judged: bool,
     pub(crate) applications: Vec<ApplicationSpec>,
@@ -125,7 +124,6 @@ impl Scenario {
             parameters: BTreeMap::new(),
             replay: None,
             sample_every: None,
-            batches_from: None,
             logged: false,
             is_judged: false,
             applications: Vec::new(),
@@ -261,7 +259,7 @@ impl Scenario {
     /// Sets the time from which no fault is active. Convergence is measured from here. The default is the
     /// last action of the timeline.
     #[must_use]
-    pub fn calm_from(mut self, time: Duration) -> Self {
+    pub(crate) fn calm_from(mut self, time: Duration) -> Self {
         self.calm = Some(time);
         self
     }
@@ -319,13 +317,6 @@ impl Scenario {
         self
     }
 
-    /// Sets the time from which batches of membership changes are counted. The default is the first fault.
-    #[must_use]
-    pub const fn batches_from(mut self, time: Duration) -> Self {
-        self.batches_from = Some(time);
-        self
-    }
-
     /// Adds a log of the run to the report.
     #[must_use]
     pub const fn logged(mut self) -> Self {
@@ -366,7 +357,7 @@ impl Scenario {
     ///
     /// # Panics
     /// When an invariant breaks.
-    pub fn run_watched(&self, seed: u64, watch: &mut dyn FnMut(Duration)) -> Report {
+    pub(crate) fn run_watched(&self, seed: u64, watch: &mut dyn FnMut(Duration)) -> Report {
         self.run_with_warnings(seed, watch).0
     }
 
@@ -416,7 +407,7 @@ impl Scenario {
         }
         world.sample_every(self.sample_every.unwrap_or(self.lasts / SAMPLES));
         let first_fault = self.timeline.iter().filter(|(_, a)| a.is_fault()).map(|(time, _)| *time).min();
-        world.count_batches_from(Instant::START + self.batches_from.or(first_fault).unwrap_or_default());
+        world.count_batches_from(Instant::START + first_fault.unwrap_or_default());
         if self.logged {
             world.log();
         }

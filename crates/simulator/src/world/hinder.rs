@@ -27,7 +27,7 @@ impl World {
     }
 
     /// Does the agent run, but with a socket that passes no datagrams?
-    pub fn is_clogged(&self, host: HostId) -> bool {
+    pub(crate) fn is_clogged(&self, host: HostId) -> bool {
         self.engine.host(host).is_clogged()
     }
 
@@ -37,7 +37,8 @@ impl World {
     }
 
     /// Has a fault affected this host at any time?
-    pub fn is_faulty(&self, host: HostId) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_faulty(&self, host: HostId) -> bool {
         self.node(host).faulty
     }
 
@@ -69,7 +70,7 @@ impl World {
     }
 
     /// Unblocks the agent. It sends what was waiting, then handles the datagrams that arrived.
-    pub fn unblock(&mut self, host: HostId) {
+    pub(crate) fn unblock(&mut self, host: HostId) {
         if self.is_blocked(host) {
             self.engine.unblock(host);
             self.end_silence(host);

@@ -64,13 +64,13 @@ impl World {
     }
 
     /// Bytes that were sent between clusters.
-    pub const fn line_bytes(&self) -> u64 {
+    pub(crate) const fn line_bytes(&self) -> u64 {
         self.engine.lines.bytes
     }
 
     /// For each new instance and each host of another cluster that reads its service, the time until it saw the
     /// instance.
-    pub fn linked_after(&mut self) -> &Distribution {
+    pub(crate) fn linked_after(&mut self) -> &Distribution {
         self.hosts().for_each(|host| self.note_arrivals(host));
         &self.arrivals.took
     }

@@ -301,7 +301,7 @@ impl World {
     }
 
     /// Counts batches of membership changes from `at` on. Earlier ones are discarded.
-    pub fn count_batches_from(&mut self, at: Instant) {
+    pub(crate) fn count_batches_from(&mut self, at: Instant) {
         self.plan(at, PlannedEvent::CountBatches);
     }
 
@@ -318,7 +318,7 @@ impl World {
     }
 
     /// Largest number of rumours that waited in one agent after it had handled a timeout.
-    pub const fn queue_max(&self) -> usize {
+    pub(crate) const fn queue_max(&self) -> usize {
         self.queue_max
     }
 

@@ -31,7 +31,7 @@ impl Heartbeats {
 impl World {
     /// Lets programs report to their checks and call each other. Use it once, at the start, when all hosts are
     /// there.
-    pub fn run_programs(&mut self, services: &[Service], callers: &[Caller]) {
+    pub(crate) fn run_programs(&mut self, services: &[Service], callers: &[Caller]) {
         if !callers.is_empty() {
             self.calls = Some(Box::new(Calls::new(self.seed, services, callers)));
         }

@@ -24,7 +24,7 @@ impl World {
     }
 
     /// Advances virtual time to `until`.
-    pub fn run_until(&mut self, until: Instant) {
+    pub(crate) fn run_until(&mut self, until: Instant) {
         while self.step(until) {}
     }
 

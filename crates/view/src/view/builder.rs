@@ -241,7 +241,7 @@ impl ViewBuilder {
     }
 
     /// Deletes a check.
-    pub fn delete_check(&mut self, owner: NodeKey, id: &CheckId) {
+    pub(crate) fn delete_check(&mut self, owner: NodeKey, id: &CheckId) {
         if let Some(known) = self.check_with_id(owner, id.as_str()) {
             self.delete_scoped_check(owner, known.id(), known.service_id());
         }

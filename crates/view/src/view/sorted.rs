@@ -82,7 +82,7 @@ impl<T: Clone, O: Order<T>> Sorted<T, O> {
     }
 
     /// The elements from `key` on, in order. The key itself need not exist.
-    pub fn values_from(&self, key: O::Key<'_>) -> Values<'_, T> {
+    pub(crate) fn values_from(&self, key: O::Key<'_>) -> Values<'_, T> {
         let mut branches = Vec::new();
         let mut tree = &self.root;
         loop {

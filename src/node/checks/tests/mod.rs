@@ -10,7 +10,7 @@ mod tcp;
 mod udp;
 
 use super::net::tests::closed_port;
-use super::{Context, Finding, run};
+use super::{Context, Finding};
 use crate::model::{ActiveCheck, CheckStatus, CheckTarget, CheckTls};
 use std::time::{Duration, Instant};
 
@@ -79,4 +79,8 @@ async fn eventually(what: &str, mut done: impl FnMut() -> bool) {
         assert!(begin.elapsed() < PATIENCE, "never came true: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
+}
+
+async fn run(check: &ActiveCheck, context: &Context) -> Finding {
+    super::run_and_leave(check, &context.for_one_run()).await.0
 }

@@ -4,14 +4,14 @@ use super::script::{is_alive, is_ours, shell};
 use super::targets::{hanging, serve};
 use super::*;
 use crate::model::CheckId;
-use crate::node::checks::{Outcome, Runner};
+use crate::node::checks::{RunReport, Runner};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-fn runner(runs_max: usize) -> (Runner, mpsc::Receiver<Outcome>) {
+fn runner(runs_max: usize) -> (Runner, mpsc::Receiver<RunReport>) {
     Runner::new(Handle::current(), Context::new(), runs_max)
 }
 
@@ -20,7 +20,7 @@ fn id(text: &str) -> CheckId {
 }
 
 fn start(runner: &mut Runner, check: &str, number: u64, target: CheckTarget, timeout: Duration) {
-    runner.start(id(check), number, Arc::new(active_check(target, timeout)));
+    runner.start(id(check), number, Arc::new(active_check(target, timeout)), None);
 }
 
 fn tcp(address: impl ToString) -> CheckTarget {
@@ -31,9 +31,10 @@ fn hangs(address: impl ToString) -> CheckTarget {
     CheckTarget::Tcp { address: address.to_string(), tls: Some(any_certificate()) }
 }
 
-async fn next(outcomes: &mut mpsc::Receiver<Outcome>) -> Outcome {
+async fn next(outcomes: &mut mpsc::Receiver<RunReport>) -> (CheckId, u64, Finding) {
     let outcome = tokio::time::timeout(PATIENCE, outcomes.recv()).await;
-    outcome.expect("comes out in time").expect("the runner is there")
+    let report = outcome.expect("comes out in time").expect("the runner is there");
+    (report.check, report.number, report.finding)
 }
 
 /// A script that writes its process ID and that of a child, and never ends.
@@ -154,7 +155,7 @@ async fn dropping_the_runner_ends_all_runs() {
     eventually("all are dead", || !ids.iter().any(|&id| is_alive(id))).await;
     eventually("it was reaped", || !is_ours(ids[0])).await;
     let end = tokio::time::timeout(PATIENCE, outcomes.recv()).await.expect("all tasks end");
-    assert_eq!(end, None);
+    assert!(end.is_none(), "{end:?}");
 }
 
 #[test]

@@ -175,7 +175,7 @@ impl Keyring {
 
     /// Accepts the keys of a file, except those that were removed. Returns the keys that were not accepted,
     /// each with the error, or with `None` if it was removed.
-    pub fn install_from_file(&mut self, keys: &[KeyMaterial]) -> Vec<(KeyId, Option<KeyringError>)> {
+    pub(crate) fn install_from_file(&mut self, keys: &[KeyMaterial]) -> Vec<(KeyId, Option<KeyringError>)> {
         let mut left_out = Vec::new();
         for key in keys {
             if self.was_removed(key.id()) {

@@ -81,7 +81,7 @@ impl PackedEntry {
     }
 
     /// Compares entries in the order of their [`EntryKey`]s.
-    pub fn key_cmp(&self, kind: u8, id: &str) -> std::cmp::Ordering {
+    pub(crate) fn key_cmp(&self, kind: u8, id: &str) -> std::cmp::Ordering {
         self.kind().cmp(&kind).then_with(|| self.id_bytes().cmp(id.as_bytes()))
     }
 
@@ -91,7 +91,7 @@ impl PackedEntry {
     }
 
     /// Whether the entry is a marker for a deleted entry.
-    pub fn is_deleted(&self) -> bool {
+    pub(crate) fn is_deleted(&self) -> bool {
         self.form() == Form::Deleted as u8
     }
 
@@ -106,13 +106,13 @@ impl PackedEntry {
     }
 
     /// The owner's bytes for relaying, if the entry is stored in that form.
-    pub fn relayed_body(&self) -> Option<&[u8]> {
+    pub(crate) fn relayed_body(&self) -> Option<&[u8]> {
         let kept = [Form::Raw as u8, Form::Hidden as u8].contains(&self.form());
         kept.then(|| &self.0[self.id_end()..])
     }
 
     /// The entry as a service instance, if it is one in readable form.
-    pub fn as_service(&self) -> Option<PackedService> {
+    pub(crate) fn as_service(&self) -> Option<PackedService> {
         (self.form() == Form::Service as u8).then(|| PackedService(self.clone()))
     }
 
