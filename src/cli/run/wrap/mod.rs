@@ -193,8 +193,8 @@ mod tests {
     #[tokio::test]
     async fn keeps_the_service_registered_while_the_command_runs_and_returns_its_exit_code() {
         let agent = TestAgent::start();
-        // With a check on the command line, nothing connects to the address of the test's node.
-        let flags = ["web", "--port", "8080", "--check-tcp", "127.0.0.1:1", "--every", "20ms"];
+        // Without a port, nothing connects to the made-up address of the test's node.
+        let flags = ["web", "--tag", "v2", "--every", "20ms"];
         let line = [&flags[..], &["--", "/bin/sh", "-c", "sleep 0.3; exit 7"][..]].concat();
         assert_eq!(run(&agent, &line, no_signals()).await, (Exit::Command(7), String::new()));
         let count = agent.asked(CLAIM);
