@@ -111,7 +111,7 @@ impl InitialState {
         Self {
             identity,
             last_generation,
-            version: own.and_then(Saved::agent_version).unwrap_or(crate::VERSION).to_owned(),
+            version: own.map_or(crate::VERSION, Saved::agent_version).to_owned(),
             index_seed: index_after(clock::unix_micros().max(reserve.index_limit())),
             local,
             address_book,

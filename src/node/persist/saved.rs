@@ -131,9 +131,9 @@ impl Saved {
         }
     }
 
-    /// The version in the node's record. The states of 0.1.0 have none.
-    pub(crate) fn agent_version(&self) -> Option<&str> {
-        self.services_from_files.iter().find_map(|item| item.strip_prefix(VERSION_MARK))
+    /// The version in the node's record. Only 0.1.0 wrote states without this mark.
+    pub(crate) fn agent_version(&self) -> &str {
+        self.services_from_files.iter().find_map(|item| item.strip_prefix(VERSION_MARK)).unwrap_or("0.1.0")
     }
 
     /// Whether the host has booted since this state was written. States before 0.3.0 have no boot ID, and an upgrade must not
@@ -264,7 +264,7 @@ fn around_entries<'a>(
     let limited =
         local.checks.values().map(|c| &c.definition).filter(|d| d.output_bytes_max != OUTPUT_BYTES_MAX);
     checks.extend(limited.map(|d| limit_of(&d.id, d.output_bytes_max)));
-    services.extend(run_items(Some(&author.version), author.boot_id));
+    services.extend(run_items(&author.version, author.boot_id));
     ((author.generation, author.node_id), (address_book, author.node.to_string(), services, checks))
 }
 
@@ -292,11 +292,10 @@ fn read_limit(text: &str) -> Option<(&str, usize)> {
     Some((id, bytes.parse().ok()?))
 }
 
-/// The version in the node's record, which the next run repeats at first, and the boot ID. Old states lack either.
-fn run_items(version: Option<&str>, boot_id: Option<&str>) -> Vec<String> {
-    let version = version.map(|version| format!("{VERSION_MARK}{version}"));
+/// The version in the node's record, which the next run repeats at first, and the boot ID.
+fn run_items(version: &str, boot_id: Option<&str>) -> Vec<String> {
     let boot = boot_id.map(|id| format!("{BOOT_MARK}{id}"));
-    version.into_iter().chain([RELAY_MARK.to_owned()]).chain(boot).collect()
+    [format!("{VERSION_MARK}{version}"), RELAY_MARK.to_owned()].into_iter().chain(boot).collect()
 }
 
 fn save_service(s: &ServiceRecord) -> SavedService {

@@ -387,14 +387,15 @@ fn reads_format_version_1() {
     let saved = saved_with(3);
     let mut file = format::encode(&saved).expect("encodes");
     // Version 1 lacks the name and the lists at the end.
-    file.truncate(file.len() - 16 - b"\x02n1\0\0".len());
+    file.truncate(file.len() - 16 - b"\x02n1\x02\x07\x01\x010.6.0\x02\x01\x02\0".len());
     file[8..12].copy_from_slice(&1_u32.to_le_bytes());
     let payload = file.len() as u64 - 20;
     file[12..20].copy_from_slice(&payload.to_le_bytes());
     file.extend_from_slice(&xxhash_rust::xxh3::xxh3_128(&file).to_le_bytes());
-    let mut nameless = saved;
-    nameless.node.clear();
-    assert_eq!(format::decode::<Saved>(&file), Ok(nameless));
+    let read: Saved = format::decode(&file).expect("is whole");
+    assert_eq!((read.node.as_str(), read.agent_version()), ("", "0.1.0"));
+    assert_eq!((read.generation, read.node_id), (saved.generation, saved.node_id));
+    assert_eq!((read.restore(MOMENT), read.address_book), (sample(), saved.address_book));
 }
 
 /// `tests/releases/data.rs` checks the rest of the saved state with a running agent.
@@ -450,9 +451,9 @@ fn origin_in_definition_files_survives_a_restart() {
 /// Other members know the node's record with this version.
 #[test]
 fn version_in_the_node_record_is_restored() {
-    assert_eq!(saved_with(1).agent_version(), Some("0.6.0"));
+    assert_eq!(saved_with(1).agent_version(), "0.6.0");
     let saved = saved_with(2);
-    assert_eq!((saved.agent_version(), saved.restore(MOMENT)), (Some("0.7.0+a"), sample()));
+    assert_eq!((saved.agent_version(), saved.restore(MOMENT)), ("0.7.0+a", sample()));
 }
 
 /// After a rollback, 0.6.0 takes its first node record from these items.
