@@ -77,12 +77,15 @@ fn many_changes_and_large_answers_are_packed() {
 /// Agents, including those of 0.6.0, pack an answer only if the question has this frame.
 #[test]
 fn question_for_records_has_a_held_frame_even_if_nothing_is_held() {
-    let mut net = Net::of(1);
-    net.start(2, 1_000);
-    net.with(2, |a, now| a.join(&[addr(1)], now));
+    let mut net = Net::of(2);
+    net.with(1, |a, now| a.apply(&service("web"), now).expect("there is room"));
+    // Its rumour ends, so a member that joins has to ask for it.
+    net.run(Duration::from_secs(3));
+    net.start(3, 1_000);
+    net.with(3, |a, now| a.join(&[addr(1)], now));
 
-    let mut asked = Vec::new();
-    for _ in 0..100 {
+    let (mut asked, end) = (Vec::new(), net.now + Duration::from_secs(3));
+    while net.now < end {
         net.run(LATENCY / 2);
         asked.extend(net.flying.iter().map(|(_, _, out)| frames(&out.bytes)));
     }

@@ -111,7 +111,8 @@ mod tests {
                 is_lost: false,
             },
         };
-        let (ports, table, servers) = ([7, 1, 2, 2, 80, 81, 0], [3, 0], [1, 0, 10, 0, 0, 1, 1, 81, 3, 0]);
+        let ports = [7, 0, 0, 0, 0, 0, 0, 0, 1, 2, 2, 80, 81, 0];
+        let (table, servers) = ([3, 0], [1, 0, 10, 0, 0, 1, 1, 81, 3, 0]);
         let bytes = [&ports[..], &table, &servers].concat();
 
         assert_eq!(codec::encode(&report), bytes);

@@ -12,7 +12,7 @@ use crate::sim::parts::{
     DefinedInstance, DoubtReason, GoneReason, NetworkSample, NodeKnowledge, RecentFaults, ServedAddress,
     TrueHistory, TrueInstances, TrueStanding, judge_preference,
 };
-use crate::view::{View, ViewReader};
+use crate::view::ViewReader;
 use crate::virtual_time::host::DayHost;
 use crate::virtual_time::machine::{host_at, ip_of, machine, site};
 use crate::virtual_time::plan::{DayPlan, OutageKind, Workload};
@@ -21,7 +21,6 @@ use crate::virtual_time::timeline::{excuse, exercise, fail, now, require};
 use crate::wire::frame::Epoch;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 const CLUSTER: &str = "east";
@@ -193,9 +192,9 @@ impl LookupJudge {
         self.nodes[host.index()].run.as_ref().is_some_and(|run| !run.restored.is_empty())
     }
 
-    /// The current view of the host's agent, if that has started.
-    pub(in crate::virtual_time) fn view_of(&self, host: HostId) -> Option<Arc<View>> {
-        Some(self.nodes[host.index()].run.as_ref()?.view.load())
+    /// Reads the view of the host's agent, if that has started.
+    pub(in crate::virtual_time) fn view_of(&self, host: HostId) -> Option<ViewReader> {
+        Some(self.nodes[host.index()].run.as_ref()?.view.clone())
     }
 
     /// Whether the agent serves what it knows without its cluster's catalog.

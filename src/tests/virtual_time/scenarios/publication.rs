@@ -37,7 +37,9 @@ fn simulated_agent_publishes_what_a_real_one_does() {
     let (node, check) = simulated_records();
     assert!(!check.extensions.is_empty(), "the check has its removal delay");
 
-    script(&DayPlan::calm(2), async move |day| {
+    passes(&DayPlan::calm(2), async move |day| {
+        let reader = day.judge.borrow().view_of(FIRST).unwrap();
+        day.judge.borrow_mut().retire();
         let definition = json!({
             "Name": check.name, "TTL": "1h", "Status": "critical",
             "DeregisterCriticalServiceAfter": format!("{}s", REMOVAL_DELAY.as_secs()),
@@ -45,7 +47,7 @@ fn simulated_agent_publishes_what_a_real_one_does() {
         insist(HostId(1), REGISTER, &json!({"Name": "cart", "Port": 8_080, "Check": definition})).await;
         sleep(seconds(5)).await;
 
-        let view = day.judge.borrow().view_of(FIRST).unwrap();
+        let view = reader.load();
         assert_eq!(description(&view.member("h1").unwrap().record), description(&node));
         let cart = view.node("h1").unwrap().instances.get("cart").unwrap();
         assert_eq!(cart.checks.get(CHECK).unwrap().record.unpack(), check);
