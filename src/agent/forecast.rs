@@ -263,7 +263,7 @@ fn compare_keys(
         }
     }
     let is_new = |key: &&_| !current.keys().contains(key) && !ring.is_related_to(std::slice::from_ref(key));
-    // A reload would send the key to all members, which is wrong if it replaces a leaked one.
+    // A reload refuses an unrelated file, and would send a key that replaces a leaked one to all members.
     forecast
         .needs_restart
         .extend(new.keys().iter().filter(is_new).map(|key| format!("key {} of the key file", key.id())));

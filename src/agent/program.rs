@@ -37,7 +37,6 @@ pub(super) struct Live {
     pub(super) access: Arc<Access>,
     pub(super) templates: Templates,
     pub(super) reloaded: Arc<ReloadedParts>,
-    pub(super) unrelated_keys: reload::UnrelatedKeys,
     pub(super) history: Option<History>,
 }
 
@@ -58,7 +57,6 @@ impl Live {
             access: Arc::default(),
             templates: Templates::new(config.socket()),
             reloaded: Arc::new(ReloadedParts { sources, ..ReloadedParts::default() }),
-            unrelated_keys: reload::UnrelatedKeys::default(),
             history: config.on_call().history_bytes().map(|_| History::new(config.data_dir())),
             config,
         };
@@ -215,7 +213,7 @@ impl Reloader {
         let read = task::spawn_blocking(move || config.reread()).await;
         let read = read.map_err(|died| RequestError::Reload(died.to_string()))?;
         let new = Arc::new(read.map_err(|fault| RequestError::Reload(fault.to_string()))?);
-        let (current, config) = (self.live().config.definitions().clone(), Arc::clone(&new));
+        let (current, config) = (self.live().config.clone(), Arc::clone(&new));
         let prepare =
             move |scope: &mut StepScope<'_>, now| reload::prepare(&current, &config, scope.agent_mut(), now);
         if let Some(command) = self.steps.run(prepare).await?? {

@@ -7,11 +7,8 @@
 
 use super::config::{AgentConfig, Definitions, REQUIRE_TOKEN, Remark, SettingEffect};
 use super::program::Live;
-use crate::core::{Agent, Keyring, local};
-use crate::model::{
-    InstanceId, Instant, KeyId, KeyMaterial, KeyringCommand, LocalCommand, LocalError, LocalState,
-    PreparedQuery,
-};
+use crate::core::{Agent, local};
+use crate::model::{InstanceId, Instant, LocalCommand, LocalError, LocalState, PreparedQuery};
 use crate::node::{keys, warn_of_loopback};
 use crate::request::RequestError;
 use std::collections::BTreeSet;
@@ -21,52 +18,56 @@ use std::sync::Arc;
 /// again.
 const LEFT_OUT_ALONE_MAX: usize = 20;
 
-/// The keys that a reload has imported from an unrelated key file, each with the primary key of that time. The file may be another
-/// cluster's, so they stay only while it has them, or if the cluster has rotated since.
-#[derive(Default)]
-pub(super) struct UnrelatedKeys(Vec<(KeyId, KeyId)>);
-
-impl UnrelatedKeys {
-    /// Imports the keys of a reloaded file. Returns warnings for the operator.
-    fn follow_file(&mut self, file: &[KeyMaterial], agent: &mut Agent, now: Instant) -> Vec<String> {
-        let Some(before) = agent.keyring().cloned() else { return Vec::new() };
-        let (primary, mut warnings) = (before.primary().id(), Vec::new());
-        self.0.retain(|(_, then)| *then == primary);
-        for (id, _) in self.0.extract_if(.., |(id, _)| file.iter().all(|key| key.id() != *id)) {
-            if agent.change_keyring(&KeyringCommand::Remove { id, force: true }, now).is_ok() {
-                warnings.push(format!("the cluster no longer accepts key {id} of the previous key file"));
-            }
-        }
-        keys::log_left_out(&agent.add_file_keys(file, now));
-        if !before.is_related_to(file) {
-            let accepted = agent.keyring().map(Keyring::ids).unwrap_or_default();
-            for id in accepted.into_iter().filter(|id| !before.ids().contains(id)) {
-                self.0.push((id, primary));
-                warnings.push(format!(
-                    "the key file is unrelated to this cluster's keys, and now the whole cluster accepts its key {id}: if \
-                     this is the wrong file, put the right one back and reload before you restart the agent"
-                ));
-            }
-            if agent.live_count() == 1 && !self.0.is_empty() {
-                warnings.push(format!(
-                    "a cluster that this agent now joins will accept its previous key too: if that was the wrong one, run \
-                     `shoal keyring remove {primary}` afterwards"
-                ));
-            }
-        }
-        warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        warnings
+/// Whether a reload passes its key file to the protocol. Fails for a file that would let another cluster in.
+fn takes_key_file(current: &AgentConfig, new: &AgentConfig, agent: &Agent) -> Result<bool, RequestError> {
+    let (Some(ring), Some(history), Some(first)) = (agent.keyring(), agent.key_history(), new.keys().first())
+    else {
+        return Ok(false);
+    };
+    // A key that replaces a leaked one must not be announced under that one.
+    if new.transition().is_some_and(|plan| Some(plan) != current.transition()) {
+        return Ok(false);
     }
+    if let Some(key) = new.keys().iter().find(|key| agent.is_replacement_key(key.id())) {
+        return Err(RequestError::Reload(format!(
+            "key_file: key {} has replaced this host's key on other members, and a reload would send the new \
+             key encrypted with the old key: expected a restart with key_file and the former_ settings \
+             (docs/transitions.md)",
+            key.id()
+        )));
+    }
+    if history.is_related(ring, new.keys()) {
+        return Ok(true);
+    }
+    // The start has dealt with an unchanged file, and the next start will deal with a move.
+    let moves = current
+        .differences(new)
+        .iter()
+        .any(|key| key == "cluster" || key == "join" || key.starts_with("former_"));
+    if moves || new.keys() == current.keys() {
+        return Ok(false);
+    }
+    if !history.has_had_peer() {
+        return Ok(true);
+    }
+    Err(RequestError::Reload(format!(
+        "key_file: key {} is unrelated to this cluster's keys, and a reload would let everybody who has it in: expected a file \
+         that has key {} too; to replace the cluster's key, restart every agent with the new file, or rotate with `shoal keyring` \
+         (docs/keys.md)",
+        first.id(),
+        ring.primary().id()
+    )))
 }
 
 /// Checks all of `new`. Returns the change that must be made durable before [`apply`] is called, if there is
 /// one.
 pub(super) fn prepare(
-    current: &Definitions,
+    current: &AgentConfig,
     new: &AgentConfig,
     agent: &Agent,
     now: Instant,
 ) -> Result<Option<LocalCommand>, RequestError> {
+    takes_key_file(current, new, agent)?;
     agent.check_tags(new.tags()).map_err(|e| RequestError::Reload(format!("tag: {e}")))?;
     let checked = CheckedDefinitions::new(agent, new.definitions(), now).map_err(RequestError::Reload)?;
     checked.log_left_out();
@@ -74,7 +75,9 @@ pub(super) fn prepare(
     let is_strict = new.access().policy().rules.register.is_none();
     if is_strict && !checked.left_out.is_empty() {
         // A mistake that the agent has started with does not block other changes.
-        let known = CheckedDefinitions::new(agent, current, now).map(|it| it.left_out).unwrap_or_default();
+        let known = CheckedDefinitions::new(agent, current.definitions(), now)
+            .map(|it| it.left_out)
+            .unwrap_or_default();
         if let Some(mistake) = checked.left_out.iter().find(|it| !known.contains(it)) {
             return Err(RequestError::Reload(mistake.clone()));
         }
@@ -98,17 +101,7 @@ pub(super) fn apply(
     now: Instant,
 ) -> Result<Vec<String>, RequestError> {
     let current = &mut live.config;
-    // A key that replaces a leaked one must not be announced under that one.
-    let begins_transition = new.transition().is_some_and(|plan| Some(plan) != current.transition());
-    if !begins_transition && let Some(key) = new.keys().iter().find(|key| agent.is_replacement_key(key.id()))
-    {
-        return Err(RequestError::Reload(format!(
-            "key_file: key {} has replaced this host's key on other members, and a reload would send the new \
-             key encrypted with the old key: expected a restart with key_file and the former_ settings \
-             (docs/transitions.md)",
-            key.id()
-        )));
-    }
+    let takes_keys = takes_key_file(current, &new, agent)?;
     let differing = current.differences(&new);
     if differing.iter().any(|key| key == "tag") {
         let refused = |e| RequestError::Reload(format!("tag: {e}"));
@@ -121,13 +114,10 @@ pub(super) fn apply(
         log.set(new.log_level());
         tracing::info!(log_level = new.log_level(), "the log level changed");
     }
-    // The key of a cluster to which this host moves at its next start must not be announced in this one.
-    let moves = differing.iter().any(|key| key == "cluster" || key == "join");
-    let may_add = |ring: &Keyring| !moves || ring.is_related_to(new.keys());
-    let mut warnings = Vec::new();
-    if !new.keys().is_empty() && !begins_transition && agent.keyring().is_some_and(may_add) {
-        warnings = live.unrelated_keys.follow_file(new.keys(), agent, now);
+    if takes_keys {
+        keys::log_left_out(&agent.add_file_keys(new.keys(), now));
     }
+    let mut warnings = Vec::new();
     let enforced =
         current.protection().rules().iter().filter(|rule| rule.enforce).flat_map(|rule| &rule.services);
     for pattern in enforced.filter(|pattern| !new.protection().enforces(pattern)) {

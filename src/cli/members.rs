@@ -122,12 +122,14 @@ pub(super) async fn join(args: Join, output: &mut Output<'_>) -> Result<Exit, Cl
     let client = args.common.client(output)?;
     if args.stop_waiting {
         let status = super::status::status_report(&client).await?;
-        if !status.catching_up && !super::status::is_incomplete(status.catalog_state.as_deref()) {
-            output.done("the agent is not waiting for any host")?;
-            return Ok(Exit::Done);
-        }
         client.put_json("/v1/shoal/stop-waiting", &serde_json::json!({})).await?;
-        output.done("the agent no longer waits for other hosts; it still joins them if they come back")?;
+        output.done(
+            if status.catching_up || super::status::is_incomplete(status.catalog_state.as_deref()) {
+                "the agent no longer waits for other hosts; it still joins them if they come back"
+            } else {
+                "the agent is not waiting for any host"
+            },
+        )?;
         return Ok(Exit::Done);
     }
     // The resolver would read a number as an IPv4 address.

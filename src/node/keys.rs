@@ -5,10 +5,10 @@
 //! Read access for a group is permitted, because secrets are often mounted into containers that way.
 
 use super::files;
-use crate::core::MissingKey;
 use crate::core::start::{StartDecision, StartNote};
+use crate::core::{MissingKey, RotationObstacle};
 use crate::model::protection::ServiceKey;
-use crate::model::{KEY_WANT, KEYS_MAX, KeyId, KeyMaterial, KeyringError};
+use crate::model::{KEY_WANT, KEYS_MAX, KeyId, KeyMaterial, KeyringError, NodeName};
 use crate::os::shell_word;
 use crate::view::KeyWarning;
 use std::os::unix::fs::MetadataExt;
@@ -86,7 +86,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<KeyMaterial>, KeyFileError> {
 pub(super) fn log_start(decision: &StartDecision, file: &[KeyMaterial], data_dir: Option<&Path>) {
     let primary = decision.keyring.as_ref().map(|ring| ring.primary().id());
     let awaited: Vec<KeyId> = decision.awaited().iter().map(KeyMaterial::id).collect();
-    let unused = primary.and_then(|primary| unused_file(&awaited, primary, data_dir));
+    let unused = primary.and_then(|primary| unused_file(&awaited, primary, None, data_dir));
     for KeyWarning { seen, remedy, .. } in
         decision.notes.iter().filter_map(|it| warning(it, data_dir)).chain(unused)
     {
@@ -116,8 +116,25 @@ fn setting_aside(data_dir: Option<&Path>) -> String {
 }
 
 /// The warning while the agent waits for a member that uses the `awaited` keys of its file.
-pub(super) fn unused_file(awaited: &[KeyId], primary: KeyId, data_dir: Option<&Path>) -> Option<KeyWarning> {
+pub(super) fn unused_file(
+    awaited: &[KeyId],
+    primary: KeyId,
+    obstacle: Option<&RotationObstacle>,
+    data_dir: Option<&Path>,
+) -> Option<KeyWarning> {
     let first = awaited.first()?;
+    let next = match obstacle {
+        Some(RotationObstacle::OtherFiles(names)) => {
+            let names: Vec<&str> = names.iter().map(NodeName::as_str).collect();
+            format!("restart every other member with the same file, beginning with {}", names.join(", "))
+        }
+        Some(RotationObstacle::NoMajority { live, absent }) => format!(
+            "wait for the other hosts, because only {live} of {} known hosts are live and a minority or a lone host never switches; if \
+             the others are gone for good, run `shoal join --stop-waiting`",
+            live + absent
+        ),
+        Some(RotationObstacle::NotReady) | None => "restart every member with the same file".to_owned(),
+    };
     Some(KeyWarning {
         name: "key_file_unused",
         seen: format!(
@@ -125,9 +142,8 @@ pub(super) fn unused_file(awaited: &[KeyId], primary: KeyId, data_dir: Option<&P
              so new hosts with that file cannot join it"
         ),
         remedy: format!(
-            "to move to a cluster that uses key {first}, check `cluster`, and put only hosts of that cluster in `join`; to \
-             replace this cluster's key, follow \
-             docs/transitions.md; if the key file is wrong, correct it and restart the agent; to start a new cluster, {}",
+            "to switch this cluster to key {first}, {next} (docs/keys.md); to move to a cluster that uses key {first}, check \
+             `cluster`, and put only hosts of that cluster in `join`; if the key file is wrong, correct it and restart the agent; to start a new cluster, {}",
             setting_aside(data_dir)
         ),
     })

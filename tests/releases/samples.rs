@@ -21,6 +21,7 @@ pub(crate) const FILES: &[&str] = &[
     "state",
     "journal",
     "keyring",
+    "key-history",
     "former-names",
     "cluster",
     "members",

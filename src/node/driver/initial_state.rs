@@ -16,7 +16,6 @@ use crate::view::index_after;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-
 pub(super) struct InitialState {
     pub(super) identity: Identity,
     /// `None` unless an earlier run saved its state.
@@ -135,7 +134,7 @@ impl InitialState {
     ///
     /// 1. `former-names`, because only the old state has the latest of them.
     /// 2. `holders` and `state`; see [`HoldersFile::save_with_state`].
-    /// 3. `remote-drains`, `passed-deadline`, `keyring`, `members` and `cluster`. Until the last one, the next start still
+    /// 3. `remote-drains`, `passed-deadline`, `keyring`, `key-history`, `members` and `cluster`. Until the last one, the next start still
     ///    notices a move.
     /// 4. `reserve`, whose withdrawals the state has by now.
     pub(super) fn commit(
@@ -155,6 +154,7 @@ impl InitialState {
         let state = Saved::new(author, &self.local, self.address_book.clone(), clock.moment());
         let membership = SavedMembership {
             keyring: plan.decision.keyring.clone(),
+            key_history: plan.decision.key_history().cloned(),
             cluster: Some(self.identity.cluster.clone()),
             passed_deadline: plan.decision.passed_deadline(),
             members: Some(plan.members.clone()),

@@ -23,8 +23,9 @@ impl KeyWatch {
     pub(super) fn status(&mut self, agent: &Agent, data_dir: Option<&Path>, has_key_file: bool) -> KeyStatus {
         self.unreached.retain(|addr| agent.members().all(|member| member.addr != *addr));
         let ring = agent.keyring();
-        let awaited =
-            ring.and_then(|ring| keys::unused_file(&agent.awaited_keys(), ring.primary().id(), data_dir));
+        let awaited = ring.and_then(|ring| {
+            keys::unused_file(&agent.awaited_keys(), ring.primary().id(), agent.rotation_obstacle(), data_dir)
+        });
         // A reload may have brought a key file.
         let holds = |note: &&StartNote| **note != StartNote::KeyringWithoutFile || !has_key_file;
         let notes = self.notes.iter().filter(holds).filter_map(|note| keys::warning(note, data_dir));

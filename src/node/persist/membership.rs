@@ -1,19 +1,22 @@
-//! The files that tie a host to its cluster: `keyring`, `cluster`, `members` and `passed-deadline`.
+//! The files that tie a host to its cluster: `keyring`, `key-history`, `cluster`, `members` and `passed-deadline`.
 
-use super::{CLUSTER, DEADLINE, DataDir, DataDirError, KEYRING, MEMBERS};
+use super::{CLUSTER, DEADLINE, DataDir, DataDirError, KEY_HISTORY, KEYRING, MEMBERS};
 use crate::core::Keyring;
 use crate::core::start::SavedMembership;
 use crate::model::KeyMaterial;
 use crate::wire::keyring::SharedKeyring;
 
 impl DataDir {
-    /// Reads the four files. One that is damaged is set aside, and counts as missing.
+    /// Reads the five files. One that is damaged is set aside, and counts as missing.
     pub(crate) fn load_membership(&self) -> Result<SavedMembership, DataDirError> {
         let lost = "the file with the last deadline of a migration is damaged; it was set aside";
         let passed_deadline = self.read(DEADLINE, lost)?.map_or(0, |(deadline, _)| deadline);
         let lost = "the file with the members to wait for is damaged; it was set aside, and the address book takes its place";
         let members = self.read(MEMBERS, lost)?.map(|(members, _)| members);
+        let lost = "the file with the keys that the cluster has retired is damaged; it was set aside";
+        let key_history = self.read(KEY_HISTORY, lost)?.map(|(history, _)| history);
         Ok(SavedMembership {
+            key_history,
             keyring: self.load_keyring()?,
             cluster: self.load_cluster()?,
             passed_deadline,
@@ -54,6 +57,11 @@ impl DataDir {
                 None => self.remove(KEYRING)?,
             }
             kept.keyring.clone_from(&new.keyring);
+        }
+        // After the keyring, which has the latest removals itself.
+        if let Some(history) = new.key_history.as_ref().filter(|_| kept.key_history != new.key_history) {
+            self.replace(KEY_HISTORY, history)?;
+            kept.key_history.clone_from(&new.key_history);
         }
         if let Some(members) = new.members.as_ref().filter(|_| kept.members != new.members) {
             self.replace(MEMBERS, members)?;

@@ -1,6 +1,6 @@
 //! The data directory: everything that an agent keeps across restarts.
 //!
-//! It contains a lock, the state file with its journal, the holders of instances, the keyring, this host's former names,
+//! It contains a lock, the state file with its journal, the holders of instances, the keyring and its history, this host's former names,
 //! the name of its cluster, the last deadline of a migration, remote drains, and files that were set aside. The journal holds
 //! the changes since the state file was written ([`journal`]), and the [`reserve`] what must be saved on a full disk. The [`catalog`] and
 //! the other [`caches`] may be lost.
@@ -57,6 +57,7 @@ use std::sync::{Mutex, PoisonError};
 const STATE: &str = "state";
 const JOURNAL: &str = "journal";
 const KEYRING: &str = "keyring";
+const KEY_HISTORY: &str = "key-history";
 const FORMER: &str = "former-names";
 const CLUSTER: &str = "cluster";
 const HOLDERS: &str = "holders";
@@ -234,6 +235,7 @@ impl DataDir {
         }
         Ok(SavedMembership {
             keyring: Self::peek_keyring(path)?,
+            key_history: peek(&path.join(KEY_HISTORY)),
             cluster: peek(&path.join(CLUSTER)),
             passed_deadline: peek(&path.join(DEADLINE)).unwrap_or(0),
             members: peek(&path.join(MEMBERS)),

@@ -94,6 +94,7 @@ pub(super) fn request(content: Content) -> WriteRequest {
         content,
         moment: MOMENT,
         keyring: None,
+        key_history: None,
         passed_deadline: 0,
         members: Vec::new(),
         former_names: Vec::new(),

@@ -5,8 +5,8 @@
 
 use super::store::StateStore;
 use super::{Content, DataDir, DataDirError, HoldersFile, ReserveFile, SavedWithdrawal};
-use crate::core::Keyring;
 use crate::core::start::SavedMembership;
+use crate::core::{KeyHistory, Keyring};
 use crate::edge::task::{self, TaskThread};
 use crate::model::remote_drains::DrainLedger;
 use crate::model::{Instant, RememberedMember};
@@ -22,6 +22,7 @@ pub(crate) struct WriteRequest {
     pub(crate) content: Content,
     pub(crate) moment: ClockReading,
     pub(crate) keyring: Option<Keyring>,
+    pub(crate) key_history: Option<KeyHistory>,
     /// The start may have failed to save it.
     pub(crate) cluster: String,
     pub(crate) passed_deadline: u64,
@@ -60,6 +61,7 @@ impl SavedFiles {
         let dir = self.store.dir();
         let membership = SavedMembership {
             keyring: request.keyring.clone(),
+            key_history: request.key_history.clone(),
             cluster: Some(request.cluster.clone()),
             passed_deadline: request.passed_deadline,
             members: Some(request.members.clone()),

@@ -58,6 +58,8 @@ mod user_events;
 pub use agent::{Agent, KeySwitch};
 pub use config::{Config, ConfigError, Effective, Membership, SettingValue, Settings};
 pub use event::Event;
+pub use keys::file_rotation::RotationObstacle;
+pub use keys::history::KeyHistory;
 pub use keys::keyring::Keyring;
 pub use keys::sealing::MissingKey;
 pub use keys::transition::FormerEnvelope;

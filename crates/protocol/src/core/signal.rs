@@ -69,6 +69,8 @@ pub(crate) enum Signal {
     KeysChanged,
     /// It is time to look for a member that uses the keys of the key file.
     KeySearchDue,
+    /// It is time to see whether the cluster can rotate to the keys of the key file.
+    KeyFileReviewDue,
 }
 
 /// A SWIM frame, and what the member list sends along with it.

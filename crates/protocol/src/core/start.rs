@@ -6,9 +6,10 @@
 //!
 //! Otherwise one of them wins. It cannot simply be the file, because an operator may roll out a new key file that no
 //! member uses yet, and each restarted host would be alone. So the agent keeps its saved keyring until it finds a cluster
-//! with the file's keys; see `keys/key_search.rs`.
+//! with the file's keys (`keys/key_search.rs`), or until its whole cluster has that file (`keys/file_rotation.rs`). Only on a
+//! host that has never had a peer does the file win at once.
 
-use super::{Agent, Config, FormerEnvelope, Identity, Keyring};
+use super::{Agent, Config, FormerEnvelope, Identity, KeyHistory, Keyring};
 use crate::model::{
     Instant, KeyId, KeyMaterial, KeyringError, LocalState, MigrationNotice, RememberedMember,
 };
@@ -22,6 +23,8 @@ use std::time::Duration;
 pub struct SavedMembership {
     /// The keyring.
     pub keyring: Option<Keyring>,
+    /// The history of the keyring, if the release that wrote the directory saved it.
+    pub key_history: Option<KeyHistory>,
     /// The cluster's name, if the release that wrote the directory saved it.
     pub cluster: Option<String>,
     /// The latest `former_until` that this host has seen pass, in milliseconds since 1970.
@@ -82,6 +85,7 @@ pub struct StartDecision {
     pub has_moved: bool,
     /// What to tell the operator.
     pub notes: Vec<StartNote>,
+    history: KeyHistory,
     /// The keys of the file, if the agent waits for a member that uses them.
     awaited: Vec<KeyMaterial>,
     /// The migration that is still open, with the former keyring.
@@ -113,8 +117,10 @@ impl StartDecision {
         let has_moved =
             saved.cluster.as_ref().is_some_and(|it| *it != wanted.cluster && Some(it) != former_name);
         let former_keys = former.and_then(|former| former.keys.as_deref());
-        let is_related =
-            |ring: &&Keyring| ring.is_related_to(file) || ring.is_related_to(former_keys.unwrap_or_default());
+        let history = recall_history(saved, wanted, has_moved);
+        let is_related = |ring: &&Keyring| {
+            history.is_related(ring, file) || ring.is_related_to(former_keys.unwrap_or_default())
+        };
         let related = saved.keyring.as_ref().filter(is_related);
         // A clock that has stepped back must not reopen a migration.
         let unix_ms = unix_ms.max(saved.passed_deadline);
@@ -124,6 +130,7 @@ impl StartDecision {
             keyring: None,
             keeps_address_book: !has_moved,
             has_moved,
+            history,
             awaited: Vec::new(),
             open: None,
             notice: former.map(|former| MigrationNotice {
@@ -148,7 +155,7 @@ impl StartDecision {
                 decision.keyring = Some(ring.clone());
                 Some(decision.keyring.clone())
             }
-            (None, Some(ring)) if related.is_none() && !has_moved => {
+            (None, Some(ring)) if related.is_none() && decision.history.has_had_peer() => {
                 (decision.keyring, decision.awaited) = (Some(ring.clone()), file.to_vec());
                 Some(decision.keyring.clone())
             }
@@ -157,6 +164,7 @@ impl StartDecision {
                 Some(decision.keyring.clone())
             }
         };
+        decision.keyring.iter().for_each(|ring| decision.history.follow(ring));
         decision.open = former.filter(|_| passed.is_none()).cloned().zip(former_ring);
         decision
     }
@@ -164,7 +172,7 @@ impl StartDecision {
     /// Starts with the keys of the file, and with a saved keyring that is related to them.
     fn take_file(&mut self, related: Option<&Keyring>, file: &[KeyMaterial]) {
         let Some(mut ring) = related.cloned() else { return self.keyring = Keyring::new(file) };
-        for (id, error) in ring.install_from_file(file) {
+        for (id, error) in ring.install_from_file(file, &self.history) {
             let is_leaked = ring.leaked().any(|(leaked, _)| leaked == id);
             self.notes.push(if is_leaked {
                 StartNote::KeyLeaked(id)
@@ -222,7 +230,7 @@ impl StartDecision {
             ring.mark_leaked(earlier, 0);
         }
         let Some(mut ring) = unreplaced.cloned() else { return Some(Keyring::new(former)) };
-        ring.install_from_file(former);
+        ring.install_from_file(former, &KeyHistory::default());
         Some(Some(ring))
     }
 
@@ -234,6 +242,11 @@ impl StartDecision {
     /// The former name, if that differs, and the former keyring of a migration that is still open.
     pub fn former(&self) -> Option<(Option<&str>, Option<&Keyring>)> {
         self.open.as_ref().map(|(former, ring)| (former.cluster.as_deref(), ring.as_ref()))
+    }
+
+    /// What to save as [`SavedMembership::key_history`].
+    pub fn key_history(&self) -> Option<&KeyHistory> {
+        self.keyring.as_ref().map(|_| &self.history)
     }
 
     /// What to save as [`SavedMembership::passed_deadline`].
@@ -257,12 +270,28 @@ impl StartDecision {
             agent.accept_former(FormerEnvelope { cluster, keyring, until }, rng.random(), now);
         }
         agent.change_keys(now, |keys, cx| {
+            keys.set_history(self.history);
             keys.set_migration(self.notice, self.passed_deadline, cx);
             keys.await_keys(&self.awaited, rng.random(), cx);
         });
         agent.set_wall_clock(unix_ms, now);
         agent
     }
+}
+
+/// The history with which a run begins. The previous release saves none, so what it may have forgotten is assumed to exist.
+fn recall_history(saved: &SavedMembership, wanted: &WantedMembership, has_moved: bool) -> KeyHistory {
+    let mut history = saved.key_history.clone().unwrap_or_default();
+    let Some(ring) = &saved.keyring else { return KeyHistory::default() };
+    history.follow(ring);
+    let is_unknown = saved.key_history.is_none();
+    let has_members = saved.members.as_ref().is_some_and(|members| !members.is_empty());
+    history.set_has_had_peer(!has_moved && (is_unknown || has_members || history.has_had_peer()));
+    let stays = !has_moved && wanted.former.is_none();
+    if is_unknown && stays && ring.may_have_forgotten() && !ring.is_related_to(&wanted.keys) {
+        wanted.keys.iter().for_each(|key| history.retire(key.id()));
+    }
+    history
 }
 
 /// Whether an earlier run has replaced these keys, with the deadline `until` or a later one.

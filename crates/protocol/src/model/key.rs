@@ -73,6 +73,9 @@ pub enum KeyringError {
         /// Names of some of them.
         names: String,
     },
+    /// The cluster is rotating to the key in its key files.
+    #[error("the cluster is switching to the key in its key files: try again in a few seconds")]
+    Rotating,
     /// The agent is leaving the cluster.
     #[error("the agent is leaving")]
     Leaving,

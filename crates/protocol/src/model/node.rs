@@ -36,6 +36,8 @@ const RETURN_MARKS_FIELD: u16 = 7;
 const TRANSIENT_FIELD: u16 = 8;
 /// The extension field with the address of the node's metrics listener.
 const METRICS_FIELD: u16 = 9;
+/// The extension field that lists the keys of a key file which is unrelated to the node's keyring.
+const OFFERED_KEYS_FIELD: u16 = 10;
 /// The `suspicion_min` of nodes whose record has no such field.
 const SUSPICION_MIN: Duration = Duration::from_secs(2);
 
@@ -64,19 +66,34 @@ impl NodeRecord {
     /// The ids of the keys with which the node can decrypt datagrams. The first one is the key that it
     /// encrypts with. Returns `None` if the record does not list keys.
     pub fn keys(&self) -> Option<Vec<KeyId>> {
-        let bytes = self.extensions.get(&KEYS_FIELD)?;
-        let (ids, rest) = bytes.as_chunks::<4>();
-        (rest.is_empty() && !ids.is_empty())
-            .then(|| ids.iter().map(|id| KeyId(u32::from_le_bytes(*id))).collect())
+        self.key_ids(KEYS_FIELD)
     }
 
     /// Lists these keys in the record. An empty slice removes the list.
     pub fn set_keys(&mut self, ids: &[KeyId]) {
+        self.set_key_ids(KEYS_FIELD, ids);
+    }
+
+    /// The ids of the keys in the node's key file, if the node wants the cluster to rotate to them.
+    pub(crate) fn offered_keys(&self) -> Vec<KeyId> {
+        self.key_ids(OFFERED_KEYS_FIELD).unwrap_or_default()
+    }
+
+    pub(crate) fn set_offered_keys(&mut self, ids: &[KeyId]) {
+        self.set_key_ids(OFFERED_KEYS_FIELD, ids);
+    }
+
+    fn key_ids(&self, field: u16) -> Option<Vec<KeyId>> {
+        let (ids, rest) = self.extensions.get(&field)?.as_chunks::<4>();
+        (rest.is_empty() && !ids.is_empty())
+            .then(|| ids.iter().map(|id| KeyId(u32::from_le_bytes(*id))).collect())
+    }
+
+    fn set_key_ids(&mut self, field: u16, ids: &[KeyId]) {
         if ids.is_empty() {
-            self.extensions.remove(&KEYS_FIELD);
+            self.extensions.remove(&field);
         } else {
-            let bytes = ids.iter().flat_map(|id| id.0.to_le_bytes()).collect();
-            self.extensions.insert(KEYS_FIELD, bytes);
+            self.extensions.insert(field, ids.iter().flat_map(|id| id.0.to_le_bytes()).collect());
         }
     }
 

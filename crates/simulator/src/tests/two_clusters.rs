@@ -62,6 +62,7 @@ impl HostDisk {
     fn of(agent: &Agent) -> Self {
         let membership = SavedMembership {
             keyring: agent.keyring().cloned(),
+            key_history: agent.key_history().cloned(),
             cluster: Some(agent.identity().cluster.clone()),
             passed_deadline: agent.passed_deadline(),
             members: None,
@@ -488,4 +489,131 @@ fn host_follows_a_single_member_that_has_replaced_the_key() {
     world.with(3, |agent, now| agent.join(&[1, 5].map(addr), now));
     world.pass(5);
     assert_eq!(world.agent(3).keyring().expect("has one").ids(), [new.id()]);
+}
+
+/// The hosts of the first cluster that an operator looks after. The listener has only the old key.
+const STAFF: [u16; 3] = [1, 3, 5];
+
+impl TwoClusters {
+    /// Gives the first cluster a new key file, which the listener must never learn. Returns the ids of the old and the new key.
+    fn replace_key_file(&mut self) -> (KeyId, KeyId) {
+        let (old, new) = (self.configs[0].keys[0].id(), self.new_key(0));
+        self.secret.push(new.id());
+        self.configs[0].keys = vec![new.clone()];
+        (old, new.id())
+    }
+
+    fn keys_of(&self, n: u16) -> Vec<KeyId> {
+        self.agent(n).keyring().expect("has one").ids()
+    }
+
+    fn staff_is_together(&self) -> bool {
+        STAFF.iter().all(|n| STAFF.iter().all(|m| has_service(self.agent(*n), *m, "own")))
+    }
+}
+
+#[test]
+fn cluster_rotates_to_the_key_file_of_all_its_members_and_loses_nothing() {
+    for seed in shoal_testkit::seeds(0..100) {
+        let mut world = TwoClusters::new(seed);
+        world.with(LISTENER, Agent::leave);
+        world.pass(3);
+        let (old, new) = world.replace_key_file();
+        for n in STAFF {
+            assert!(STAFF.iter().all(|n| world.keys_of(*n) == [old]), "seed {seed}: too early");
+            world.start(n);
+            let seconds = world.rng.random_range(2..10);
+            world.pass(seconds);
+        }
+        let generations = STAFF.map(|n| world.agent(n).identity().generation);
+        for _ in 0..20 {
+            world.pass(1);
+            assert!(world.staff_is_together(), "seed {seed}");
+        }
+        assert!(STAFF.iter().all(|n| world.keys_of(*n) == [new]), "seed {seed}");
+        assert_eq!(STAFF.map(|n| world.agent(n).identity().generation), generations, "seed {seed}");
+    }
+}
+
+#[test]
+fn rotation_to_the_key_file_survives_restarts_and_new_hosts_and_never_sends_the_key() {
+    for seed in shoal_testkit::seeds(0..300) {
+        let mut world = TwoClusters::new(seed);
+        let old_file = world.configs[0].keys.clone();
+        world.with(LISTENER, Agent::leave);
+        world.pass(3);
+        let (_, new) = world.replace_key_file();
+        STAFF.into_iter().for_each(|n| world.start(n));
+        // The steps begin after about four seconds, and take a few hundred milliseconds.
+        let mut until = world.engine.now() + SECOND * 3;
+        let mut has_listened = false;
+        for _ in 0..3 {
+            until += Duration::from_millis(world.rng.random_range(0..1_000));
+            while world.engine.step(until).is_some() {}
+            match world.rng.random_range(0..4) {
+                0 => {
+                    let new_file = std::mem::replace(&mut world.configs[0].keys, old_file.clone());
+                    world.start(LISTENER);
+                    (world.configs[0].keys, has_listened) = (new_file, true);
+                }
+                1 => {
+                    world.hosts.insert(4, MovingHost::default());
+                    world.start(4);
+                }
+                _ => {
+                    let n = STAFF[world.rng.random_range(0..3)];
+                    world.hosts.get_mut(&n).expect("is a host").disk = HostDisk::of(world.agent(n));
+                    world.start(n);
+                }
+            }
+        }
+        world.pass(10);
+        if has_listened {
+            // As a member with the old file, it holds the rotation up.
+            world.engine.kill(host_id(LISTENER));
+        }
+        world.pass(60);
+        assert!(STAFF.iter().all(|n| world.keys_of(*n) == [new]), "seed {seed}");
+        assert!(world.staff_is_together(), "seed {seed}");
+    }
+}
+
+#[test]
+fn minority_never_rotates_to_its_key_file_until_an_operator_says_so() {
+    for survivors in [&[1][..], &[1, 3]] {
+        let mut world = TwoClusters::new(0);
+        for n in [1, 3, 5, LISTENER].into_iter().filter(|n| !survivors.contains(n)) {
+            world.engine.kill(host_id(n));
+        }
+        world.pass(60);
+        let (old, new) = world.replace_key_file();
+        // A joint restart forgets the failed members, and their addresses are soon asked only now and then.
+        survivors.iter().for_each(|n| world.start(*n));
+        world.pass(600);
+        assert!(survivors.iter().all(|n| world.keys_of(*n) == [old]));
+
+        world.with(1, |agent, now| agent.handle_search(crate::core::SearchInput::StopWaiting, now));
+        world.pass(5);
+        assert!(survivors.iter().all(|n| world.keys_of(*n) == [new]));
+    }
+}
+
+#[test]
+fn key_file_that_has_missed_many_rotations_never_brings_its_key_back() {
+    for has_history in [true, false] {
+        let mut world = TwoClusters::new(0);
+        world.with(LISTENER, Agent::leave);
+        world.pass(3);
+        let first_file = world.configs[0].keys.clone();
+        (0..20).for_each(|_| world.rotate(0));
+        let current = std::mem::replace(&mut world.configs[0].keys, first_file)[0].id();
+        for n in STAFF {
+            // The previous release saves no history.
+            world.hosts.get_mut(&n).expect("is a host").disk.membership.key_history.take_if(|_| !has_history);
+            world.start(n);
+            world.pass(3);
+        }
+        world.pass(30);
+        assert!(STAFF.iter().all(|n| world.keys_of(*n) == [current]), "{has_history}");
+    }
 }

@@ -345,6 +345,9 @@ impl Agent {
                 replica.follow_member(key, members, cx);
                 lifecycle.follow_member(key, members.peers());
                 drains.handle_member(key, cx.now);
+                if key != cx.own.key() {
+                    keys.note_peer();
+                }
                 cx.out.emit(Event::MemberChanged(key));
             }
             Signal::MemberRemoved { key, addr } => {
@@ -385,6 +388,7 @@ impl Agent {
             Signal::Pulled(peer, readiness) => lifecycle.handle_pull(peer, readiness),
             Signal::KeysChanged => self.with_lifecycle(Lifecycle::announce_record),
             Signal::KeySearchDue => self.with_lifecycle(Lifecycle::send_key_search),
+            Signal::KeyFileReviewDue => self.with_lifecycle(|it, lower, cx| it.review_key_file(lower, cx)),
         }
     }
 }

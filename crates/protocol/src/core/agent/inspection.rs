@@ -5,6 +5,7 @@ use crate::core::diagnostics::LinkSample;
 use crate::core::members::Peers;
 use crate::core::replica::catalog::Catalog;
 use crate::core::saved::SavedMember;
+use crate::core::{KeyHistory, RotationObstacle};
 use crate::model::remote_drains::{DrainId, DrainLedger};
 use crate::model::{
     CatalogState, EntryKey, Generation, Instant, KeyId, Member, NodeKey, PortTroubles, RememberedMember,
@@ -131,6 +132,16 @@ impl Agent {
     /// The keys of the key file, if the agent still waits for a member that uses them.
     pub fn awaited_keys(&self) -> Vec<KeyId> {
         self.keys.awaited()
+    }
+
+    /// Why the cluster does not rotate to the [awaited keys](Self::awaited_keys) yet.
+    pub fn rotation_obstacle(&self) -> Option<&RotationObstacle> {
+        self.keys.rotation_obstacle()
+    }
+
+    /// What to save together with the keyring. `None` without encryption.
+    pub fn key_history(&self) -> Option<&KeyHistory> {
+        self.keyring().map(|_| self.keys.history())
     }
 
     /// The questions and answers of the last diagnostic, for each member.

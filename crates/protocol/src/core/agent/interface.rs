@@ -254,7 +254,8 @@ impl Agent {
     }
 
     /// Accepts the keys of a reloaded file. Returns the keys that were not accepted, each with the error, or
-    /// with `None` if the key was removed from the cluster's keyring.
+    /// with `None` if the key was removed from the cluster's keyring. An unrelated file replaces the keyring
+    /// if the host has never had a peer, and changes nothing otherwise.
     pub fn add_file_keys(
         &mut self,
         keys: &[KeyMaterial],

@@ -182,6 +182,7 @@ impl Agent {
             self.accept_former(FormerEnvelope { cluster, keyring: Some(ring), until }, rng.random(), now);
         }
         self.change_keys(now, |keys, cx| {
+            keys.set_history(old.keys.history().clone());
             keys.set_migration(old.keys.migration().cloned(), old.keys.passed_deadline(), cx)
         });
         self.members.set_generation_max(former.generation_max);

@@ -1,6 +1,7 @@
 //! How each datagram is opened and sealed, also during a migration and while the keys of the key file are awaited.
 
 use super::Keys;
+use super::file_rotation::FileRotation;
 use super::key_search::{KeySearch, KeySearchFinding, KeySearchRound};
 use super::keyring::Keyring;
 use super::transition::{FormerEnvelope, Transition};
@@ -96,7 +97,7 @@ impl Keys {
         }
         let Some(sealing) = &mut self.sealing else { return };
         if sealing.other_key_of(to).is_some()
-            && cluster.keys_at(to).is_some_and(|keys| keys.contains(&sealing.ring().primary().id()))
+            && cluster.keys_at(to).is_some_and(|keys| keys.contains(&sealing.primary()))
         {
             sealing.forget_other(to);
         }
@@ -212,6 +213,8 @@ impl Keys {
         let former = self.transition.as_ref().map(|transition| transition.name());
         let names: Vec<&str> = [cx.own.identity().cluster.as_str()].into_iter().chain(former).collect();
         self.key_search = (!keys.is_empty()).then(|| Box::new(KeySearch::new(keys, &names, nonces, cx.now)));
+        let ids = keys.iter().map(KeyMaterial::id).collect();
+        self.file_rotation = (!keys.is_empty()).then(|| FileRotation::new(ids, cx.now));
     }
 
     /// Tells the key search where the last run knew members.
@@ -245,6 +248,9 @@ impl Keys {
         cluster: KeyEvidence<'_>,
         now: Instant,
     ) -> bool {
+        if self.accepts_file() {
+            return false;
+        }
         let Some(finding) = self.key_search.as_mut().map(|key_search| key_search.inspect(from, bytes, now))
         else {
             return false;

@@ -118,6 +118,11 @@ impl KeySearch {
         self.responder
     }
 
+    /// Whether the next response makes the agent switch.
+    pub(crate) const fn may_switch(&self) -> bool {
+        self.may_switch
+    }
+
     pub(crate) fn add_fellow(&mut self, addr: SocketAddr) {
         self.fellows.insert(addr);
     }

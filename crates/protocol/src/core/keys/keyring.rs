@@ -22,6 +22,7 @@
 //! - An agent answers a peer with the key that the peer used, which may have no other. Join requests to an
 //!   address that does not answer try all keys in turn.
 
+use super::history::KeyHistory;
 use crate::model::{KEYS_MAX, KeyId, KeyMaterial, KeyringError, NodeKey, Stamp};
 use crate::wire::keyring::{SharedKey, SharedKeyring, SharedStamp};
 use std::collections::BTreeMap;
@@ -112,6 +113,16 @@ impl Keyring {
         self.keys.get(&id).is_some_and(|(_, key)| key.is_none()) && id != self.primary.1.id()
     }
 
+    /// The ids of the keys that it remembers as removed.
+    pub(crate) fn removed(&self) -> impl Iterator<Item = KeyId> {
+        self.keys.keys().copied().filter(|id| self.was_removed(*id))
+    }
+
+    /// Whether it remembers as many removals as it can, and so may have dropped earlier ones.
+    pub(crate) fn may_have_forgotten(&self) -> bool {
+        self.removed().count() >= REMOVED_MAX
+    }
+
     /// A digest that is equal for equal keyrings. It is made of ids and stamps, not of keys.
     pub fn digest(&self) -> u64 {
         let mut hash = Xxh3::new();
@@ -173,12 +184,16 @@ impl Keyring {
         Ok(true)
     }
 
-    /// Accepts the keys of a file, except those that were removed. Returns the keys that were not accepted,
+    /// Accepts the keys of a file, except those that were removed or that the `history` has as retired. Returns the keys that were not accepted,
     /// each with the error, or with `None` if it was removed.
-    pub(crate) fn install_from_file(&mut self, keys: &[KeyMaterial]) -> Vec<(KeyId, Option<KeyringError>)> {
+    pub(crate) fn install_from_file(
+        &mut self,
+        keys: &[KeyMaterial],
+        history: &KeyHistory,
+    ) -> Vec<(KeyId, Option<KeyringError>)> {
         let mut left_out = Vec::new();
         for key in keys {
-            if self.was_removed(key.id()) {
+            if self.was_removed(key.id()) || history.is_retired(key.id()) {
                 left_out.push((key.id(), None));
             } else if let Err(error) = self.install(key, FILE) {
                 left_out.push((key.id(), Some(error)));
@@ -208,6 +223,16 @@ impl Keyring {
         self.keys.insert(id, (self.next(node), None));
         self.forget_old_removals();
         Ok(())
+    }
+
+    /// Does all steps of a rotation at once: installs `keys`, chooses the first one, and removes all others.
+    pub(crate) fn replace_all(&mut self, keys: &[KeyMaterial], node: NodeKey) {
+        let Some(first) = keys.first() else { return };
+        let stamp = self.next(node);
+        self.keys.extend(self.ids().into_iter().map(|id| (id, (stamp, None))));
+        self.keys.extend(keys.iter().take(KEYS_MAX).map(|key| (key.id(), (stamp, Some(key.clone())))));
+        self.primary = (stamp, first.clone());
+        self.forget_old_removals();
     }
 
     /// Merges the newer parts of `other`. Returns whether anything changed. If the result would exceed the
@@ -368,7 +393,7 @@ mod tests {
     fn file_adds_new_keys_but_not_removed_ones() {
         let mut ring = ring(&[1, 2]);
         ring.remove(key(2).id(), ME).expect("is not the primary one");
-        let left_out = ring.install_from_file(&[key(1), key(2), key(3)]);
+        let left_out = ring.install_from_file(&[key(1), key(2), key(3)], &KeyHistory::default());
         assert_eq!(left_out, [(key(2).id(), None)]);
         let mut ids = [key(1).id(), key(3).id()];
         ids[1..].sort_unstable();

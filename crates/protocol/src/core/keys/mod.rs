@@ -2,9 +2,12 @@
 //!
 //! [`Keys`] changes the cluster's [`keyring`], announces it to other members and merges what they send. `envelopes`
 //! chooses how each datagram is opened and sealed: with [`sealing`], with the former name and keys during a migration
-//! ([`transition`]), or by the [`key_search`] that looks for the keys of the key file.
+//! ([`transition`]), or by the [`key_search`] that looks for the keys of the key file. If the whole cluster has
+//! that file, [`file_rotation`] switches to it.
 
 mod envelopes;
+pub(crate) mod file_rotation;
+pub(crate) mod history;
 mod key_search;
 pub(crate) mod keyring;
 pub(crate) mod sealing;
@@ -21,10 +24,14 @@ use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::event::Event;
 use crate::core::members::MemberList;
 use crate::core::signal::Signal;
-use crate::model::{Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, MigrationNotice, NodeRecord};
+use crate::model::{
+    Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, MigrationNotice, NodeKey, NodeRecord,
+};
 use crate::wire::Frame;
 use crate::wire::frame::Digest;
 use crate::wire::keyring::SharedKeyring;
+use file_rotation::{FileRotation, RotationEvidence, RotationObstacle, RotationStep};
+use history::KeyHistory;
 use key_search::KeySearch;
 use keyring::Keyring;
 use sealing::{MissingKey, Sealing};
@@ -52,6 +59,9 @@ pub(crate) struct Keys {
     passed_deadline: u64,
     /// `Some` while the key file is unrelated to the keyring.
     key_search: Option<Box<KeySearch>>,
+    /// `Some` together with `key_search`.
+    file_rotation: Option<FileRotation>,
+    history: KeyHistory,
     /// The keys that the next start will have. `None` if the node saves nothing.
     durable: Option<Vec<KeyId>>,
     round: usize,
@@ -61,13 +71,15 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    pub(crate) const fn new(sealing: Option<Sealing>) -> Self {
+    pub(crate) fn new(sealing: Option<Sealing>) -> Self {
         Self {
             sealing,
             transition: None,
             migration: None,
             passed_deadline: 0,
             key_search: None,
+            file_rotation: None,
+            history: KeyHistory::default(),
             durable: None,
             round: 0,
             round_due: None,
@@ -84,7 +96,21 @@ impl Keys {
 
     /// The ids of the accepted keys, the primary one first.
     pub(crate) fn ids(&self) -> Vec<KeyId> {
-        self.keyring().map(Keyring::ids).unwrap_or_default()
+        self.sealing.as_ref().map(Sealing::ids).unwrap_or_default()
+    }
+
+    pub(crate) const fn history(&self) -> &KeyHistory {
+        &self.history
+    }
+
+    pub(crate) fn rotation_obstacle(&self) -> Option<&RotationObstacle> {
+        self.file_rotation.as_ref()?.obstacle()
+    }
+
+    /// Whether the agent accepts the keys of its file without having them in the keyring. Keyrings are neither sent nor
+    /// merged meanwhile: a new host's keyring has the file's keys, and a merge would spread them under the old key.
+    fn accepts_file(&self) -> bool {
+        self.file_rotation.as_ref().is_some_and(|rotation| rotation.step() >= RotationStep::Accepting)
     }
 
     pub(crate) fn missing_key(&self) -> Option<MissingKey> {
@@ -108,6 +134,7 @@ impl Keys {
     /// Adds the key ids and the migration to this node's record.
     pub(crate) fn describe(&self, node: &mut NodeRecord) {
         node.set_keys(&self.announced_ids());
+        node.set_offered_keys(self.file_rotation.as_ref().map_or(&[], FileRotation::offer));
         self.migration.iter().for_each(|notice| notice.add_to(node));
     }
 
@@ -119,6 +146,19 @@ impl Keys {
     }
 
     // ---- commands
+
+    pub(crate) fn set_history(&mut self, history: KeyHistory) {
+        self.history = history;
+    }
+
+    pub(crate) const fn note_peer(&mut self) {
+        self.history.set_has_had_peer(true);
+    }
+
+    /// An operator says that the hosts that do not respond are gone.
+    pub(crate) fn ignore_absent(&mut self) {
+        self.file_rotation.iter_mut().for_each(FileRotation::ignore_absent);
+    }
 
     pub(crate) fn set_durable(&mut self, ids: Vec<KeyId>, cx: &mut Cx) {
         let before = self.announced_ids();
@@ -137,6 +177,9 @@ impl Keys {
     ) -> Result<(), KeyringError> {
         if !cx.own.serves_host() {
             return Err(KeyringError::Leaving);
+        }
+        if self.accepts_file() {
+            return Err(KeyringError::Rotating);
         }
         let mut ring = self.keyring().ok_or(KeyringError::Plaintext)?.clone();
         let own = cx.own.key();
@@ -164,7 +207,8 @@ impl Keys {
         Ok(())
     }
 
-    /// Accepts the keys of a reloaded file. Returns those that were not accepted.
+    /// Follows a reloaded key file. Returns the keys that were not accepted. The keys of an unrelated file are never spread:
+    /// they replace the keyring of a host that has never had a peer, and are ignored otherwise.
     pub(crate) fn add_from_file(
         &mut self,
         keys: &[KeyMaterial],
@@ -172,17 +216,60 @@ impl Keys {
         cx: &mut Cx,
     ) -> Vec<(KeyId, Option<KeyringError>)> {
         let Some(mut ring) = self.keyring().cloned() else { return Vec::new() };
-        // What the start kept apart must not be merged by reading the same file again.
-        if let Some(secret) = self.key_search.as_mut().map(|key_search| key_search.secret()) {
-            let is_related = ring.is_related_to(keys);
-            self.await_keys(if is_related { &[] } else { keys }, secret, cx);
-            if !is_related {
-                return Vec::new();
+        let mut refused = Vec::new();
+        if self.history.is_related(&ring, keys) {
+            refused = ring.install_from_file(keys, &self.history);
+        } else if let Some(replacement) = Keyring::new(keys).filter(|_| !self.history.has_had_peer()) {
+            ring = replacement;
+        } else {
+            return refused;
+        }
+        // Other members may rely on the steps that this agent has taken.
+        if !self.accepts_file() {
+            self.stop_awaiting(cx);
+            self.adopt(ring, members, cx);
+        }
+        refused
+    }
+
+    /// Takes the next step of the rotation to the key file, if it is safe. `absent` counts the hosts that may be the rest of
+    /// the cluster, and is `None` without the cluster's catalog.
+    pub(crate) fn review_file(&mut self, absent: Option<usize>, cluster: KeyEvidence<'_>, cx: &mut Cx) {
+        let (Some(rotation), Some(search), Some(sealing)) =
+            (&mut self.file_rotation, &self.key_search, &mut self.sealing)
+        else {
+            return;
+        };
+        let records =
+            other_members(cluster, cx).into_iter().map(|key| cluster.catalog.node_record(key)).collect();
+        let absent = absent.filter(|_| self.transition.is_none() && !search.may_switch());
+        let (before, file) = (rotation.step(), search.keys().to_vec());
+        rotation.review(&RotationEvidence { records, absent }, cx.now);
+        let (old, new) = (sealing.ring().primary().id(), file[0].id());
+        match rotation.step() {
+            unchanged if unchanged == before => return,
+            RotationStep::Starting | RotationStep::Offering => {}
+            RotationStep::Accepting => sealing.set_unshared(file, old, cx.now),
+            RotationStep::Using => sealing.set_unshared(file, new, cx.now),
+            RotationStep::Done => {
+                tracing::info!(
+                    target: "shoal::core::agent",
+                    %old, %new, "every member has this key file; the cluster now uses its keys, and has dropped the old ones"
+                );
+                let mut ring = sealing.ring().clone();
+                ring.replace_all(&file, cx.own.key());
+                self.stop_awaiting(cx);
+                self.adopt(ring, cluster.members, cx);
             }
         }
-        let refused = ring.install_from_file(keys);
-        self.adopt(ring, members, cx);
-        refused
+        cx.out.signal(Signal::KeysChanged);
+    }
+
+    fn stop_awaiting(&mut self, cx: &mut Cx) {
+        self.key_search = None;
+        if self.file_rotation.take().is_some() {
+            cx.out.signal(Signal::KeysChanged);
+        }
     }
 
     // ---- frames
@@ -211,6 +298,9 @@ impl Keys {
         members: &MemberList,
         cx: &mut Cx,
     ) {
+        if self.accepts_file() {
+            return;
+        }
         let Some(ours) = self.keyring() else { return cx.out.count_drop("keyring_unasked") };
         let Some(theirs) = Keyring::from_shared(shared) else { return cx.out.count_drop("keyring_refused") };
         let mut merged = ours.clone();
@@ -231,8 +321,9 @@ impl Keys {
 
     pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, AgentTimer)> {
         let transition = self.transition.as_ref().map(|it| (it.next_deadline(), AgentTimer::Transition));
-        let key_search = self.key_search.as_ref().map(|key_search| (key_search.due(), AgentTimer::KeyFile));
-        earliest(&[self.round_due.map(|at| (at, AgentTimer::Keyring)), transition, key_search])
+        let key_search = self.search_due().map(|at| (at, AgentTimer::KeyFile));
+        let rotation = self.file_rotation.as_ref().map(|rotation| (rotation.due(), AgentTimer::KeyFile));
+        earliest(&[self.round_due.map(|at| (at, AgentTimer::Keyring)), transition, key_search, rotation])
             .filter(|_| cx.own.serves_host())
     }
 
@@ -244,9 +335,16 @@ impl Keys {
             self.run_round(members, cx);
         }
         self.run_transition(cx.now);
-        if self.key_search.as_ref().is_some_and(|key_search| key_search.due() <= cx.now) {
+        if self.search_due().is_some_and(|at| at <= cx.now) {
             cx.out.signal(Signal::KeySearchDue);
         }
+        if self.file_rotation.as_ref().is_some_and(|rotation| rotation.due() <= cx.now) {
+            cx.out.signal(Signal::KeyFileReviewDue);
+        }
+    }
+
+    fn search_due(&self) -> Option<Instant> {
+        self.key_search.as_ref().filter(|_| !self.accepts_file()).map(|key_search| key_search.due())
     }
 
     // ---- spreading
@@ -255,8 +353,12 @@ impl Keys {
     fn adopt(&mut self, ring: Keyring, members: &MemberList, cx: &mut Cx) {
         let before = self.announced_ids();
         let Some(sealing) = self.sealing.as_mut().filter(|it| *it.ring() != ring) else { return };
-        self.key_search.take_if(|key_search| ring.accepts_any(key_search.keys()));
+        self.history.follow(&ring);
+        let is_related = self.key_search.as_ref().is_some_and(|search| ring.is_related_to(search.keys()));
         sealing.set_ring(ring, cx.now);
+        if is_related {
+            self.stop_awaiting(cx);
+        }
         cx.out.emit(Event::KeyringChanged);
         if self.announced_ids() != before {
             cx.out.signal(Signal::KeysChanged);
@@ -277,12 +379,23 @@ impl Keys {
 
     fn answer(&mut self, to: SocketAddr, cx: &mut Cx) {
         self.sent_at = Some(cx.now);
-        cx.out.send(to, self.keyring_frame().as_slice());
+        if let Some(frame) = self.keyring_frame() {
+            cx.out.send(to, &[frame]);
+        }
     }
 
     fn keyring_frame(&self) -> Option<Frame> {
-        self.keyring().map(|ring| Frame::Keyring(ring.to_shared()))
+        self.keyring().filter(|_| !self.accepts_file()).map(|ring| Frame::Keyring(ring.to_shared()))
     }
+}
+
+/// The other live members. Unlike SWIM's peers, they include members that have announced a restart, which return with their
+/// old keys.
+fn other_members(cluster: KeyEvidence<'_>, cx: &Cx) -> BTreeSet<NodeKey> {
+    let live =
+        cluster.members.iter(cx).filter(|member| member.status.is_live() && member.key != cx.own.key());
+    let restored = cluster.members.restored().iter().filter(|member| !member.status.is_gone());
+    live.map(|member| member.key).chain(restored.map(|member| member.key)).collect()
 }
 
 /// Finds live members whose keys match `wrong`. Returns their number and the names of some. The keys come
@@ -290,12 +403,7 @@ impl Keys {
 fn members_where(wrong: impl Fn(&[KeyId]) -> bool, cluster: KeyEvidence<'_>, cx: &Cx) -> (usize, String) {
     let mut names = Vec::new();
     let mut count = 0;
-    // Unlike SWIM's peers, these include members that have announced a restart. They return with their old keys.
-    let live =
-        cluster.members.iter(cx).filter(|member| member.status.is_live() && member.key != cx.own.key());
-    let restored = cluster.members.restored().iter().filter(|member| !member.status.is_gone());
-    let keys: BTreeSet<_> = live.map(|member| member.key).chain(restored.map(|member| member.key)).collect();
-    for key in keys {
+    for key in other_members(cluster, cx) {
         let node = cluster.catalog.node_record(key);
         let keys = node.as_ref().and_then(NodeRecord::keys).unwrap_or_default();
         if wrong(&keys) {

@@ -6,7 +6,7 @@
 
 use crate::core::keys::keyring::Keyring;
 use crate::core::keys::seen::ReplayFilter;
-use crate::model::{Instant, KeyId};
+use crate::model::{Instant, KeyId, KeyMaterial};
 use crate::wire::Dropped;
 use crate::wire::datagram::Header;
 use crate::wire::seal::{NONCE_BYTES, SealKey};
@@ -41,6 +41,8 @@ pub struct MissingKey {
 
 pub(crate) struct Sealing {
     ring: Keyring,
+    /// Keys of the key file that are accepted although they are not in the keyring; see [`super::file_rotation`].
+    unshared: Vec<KeyMaterial>,
     cluster: String,
     keys: BTreeMap<KeyId, SealKey>,
     primary: KeyId,
@@ -62,6 +64,7 @@ impl Sealing {
         let mut sealing = Self {
             primary: ring.primary().id(),
             ring,
+            unshared: Vec::new(),
             cluster: cluster.to_owned(),
             keys: BTreeMap::new(),
             retired: BTreeMap::new(),
@@ -76,18 +79,38 @@ impl Sealing {
     }
 
     fn schedule(&self) -> BTreeMap<KeyId, SealKey> {
-        let accepted = self.ring.accepted();
-        accepted.into_iter().map(|(id, key)| (id, SealKey::new(&key, &self.cluster))).collect()
+        let unshared = self.unshared.iter().map(|key| (key.id(), key.clone()));
+        self.ring
+            .accepted()
+            .into_iter()
+            .chain(unshared)
+            .map(|(id, key)| (id, SealKey::new(&key, &self.cluster)))
+            .collect()
     }
 
     pub(crate) const fn ring(&self) -> &Keyring {
         &self.ring
     }
 
-    /// Switches to this keyring.
+    /// The key that seals datagrams.
+    pub(crate) const fn primary(&self) -> KeyId {
+        self.primary
+    }
+
+    /// The ids of the accepted keys, the primary one first.
+    pub(crate) fn ids(&self) -> Vec<KeyId> {
+        [self.primary].into_iter().chain(self.keys.keys().copied().filter(|id| *id != self.primary)).collect()
+    }
+
+    /// Switches to this keyring, and accepts only its keys.
     pub(crate) fn set_ring(&mut self, ring: Keyring, now: Instant) {
         self.ring = ring;
-        self.primary = self.ring.primary().id();
+        self.set_unshared(Vec::new(), self.ring.primary().id(), now);
+    }
+
+    /// Accepts these keys in addition to the keyring's, and seals with `primary`, which is one of either.
+    pub(crate) fn set_unshared(&mut self, unshared: Vec<KeyMaterial>, primary: KeyId, now: Instant) {
+        (self.unshared, self.primary) = (unshared, primary);
         let keys = self.schedule();
         for (id, key) in std::mem::replace(&mut self.keys, keys) {
             if !self.keys.contains_key(&id) {

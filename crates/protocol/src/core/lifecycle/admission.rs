@@ -8,7 +8,7 @@ use super::{CatalogBootstrap, Ending, Lifecycle, LowerParts, SearchInput, end_si
 use crate::core::context::Cx;
 use crate::core::dissemination::NewRumour;
 use crate::core::event::Event;
-use crate::core::keys::{KeySearchRound, Keys};
+use crate::core::keys::{KeyEvidence, KeySearchRound, Keys};
 use crate::core::members::{MemberList, Peers};
 use crate::core::transport::JoinSender;
 use crate::model::{Instant, JoinProgramStatus, NodeKey};
@@ -118,6 +118,7 @@ impl Lifecycle {
             SearchInput::RerunPrograms => self.program.iter_mut().for_each(|program| program.rerun()),
             SearchInput::StopWaiting => {
                 self.bootstrap.stop_waiting();
+                lower.keys.ignore_absent();
                 lower.members.forget_restored(cx);
             }
         }
@@ -243,6 +244,17 @@ impl Lifecycle {
             &request,
             cx,
         );
+    }
+
+    /// Lets the rotation to the key file go on. A restart forgets failed members, so their addresses count as absent too.
+    pub(crate) fn review_key_file(&self, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        let peers = lower.members.peers();
+        let known: BTreeSet<SocketAddr> = peers.iter().map(|(_, peer)| peer.addr).collect();
+        let silent = self.join.addresses().chain(self.join.forgotten());
+        let silent = silent.filter(|addr| !known.contains(addr) && !self.join.has_answered(*addr));
+        let absent = peers.failed().count() + silent.filter(|addr| *addr != cx.own.addr()).count();
+        let cluster = KeyEvidence { members: lower.members, catalog: lower.replica.catalog() };
+        lower.keys.review_file(self.bootstrap.state().is_confirmed().then_some(absent), cluster, cx);
     }
 
     // ---- this node's requests

@@ -324,6 +324,10 @@ impl JoinSchedule {
         self.forgotten.iter().rev()
     }
 
+    pub(crate) fn has_answered(&self, addr: SocketAddr) -> bool {
+        self.targets.get(&addr).is_some_and(|target| target.answered)
+    }
+
     /// Join addresses that were asked and did not answer.
     pub(crate) fn unanswered(&self) -> impl Iterator<Item = SocketAddr> {
         self.targets.iter().filter(|(_, t)| !t.answered && t.attempts > 0).map(|(addr, _)| *addr)

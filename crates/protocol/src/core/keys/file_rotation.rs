@@ -1,0 +1,144 @@
+//! Rotates a whole cluster to the key in its key files, without sending that key.
+//!
+//! An agent that starts with an unrelated key file keeps its saved keyring, and *offers* the file: its node record lists
+//! the file's key ids. Once every live member offers the same file, the operator's intent is clear. The members then take
+//! the steps of an ordinary rotation, each as soon as the records show that the step cuts nobody off:
+//!
+//! | step | begins when | the agent then |
+//! |---|---|---|
+//! | `Accepting` | all live members offer the file and are a majority, or one of them accepts it already | also opens datagrams with the file's keys |
+//! | `Using` | all members that offer the file accept it | seals with the file's first key |
+//! | `Done` | all members that offer the file use it | replaces its keyring, with the old keys marked as removed |
+//!
+//! The keys enter the keyring only in the last step, because a keyring is sent under whichever key a peer uses, and the old
+//! key may have leaked. Until then nothing is saved either: an agent that restarts has the file, and catches up.
+//!
+//! A step is never taken back, because the others may have acted on it. So a member that joins with the old key after the
+//! first step is locked out, as it would be a moment later.
+
+use crate::model::{Instant, KeyId, NodeName, NodeRecord};
+use std::time::Duration;
+
+/// The pause between two reviews of the members' records, which cost time in proportion to the cluster's size.
+const WAITING_PAUSE: Duration = Duration::from_secs(1);
+const ROTATING_PAUSE: Duration = Duration::from_millis(100);
+/// The key search gets this long to find another cluster first. Hosts that move together must not bring their old one along.
+const OFFER_AFTER: Duration = Duration::from_secs(3);
+/// Members that a [`RotationObstacle`] names.
+const NAMES_MAX: usize = 5;
+
+/// See the table in the module's documentation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum RotationStep {
+    Starting,
+    Offering,
+    Accepting,
+    Using,
+    Done,
+}
+
+/// Why the cluster does not rotate to an agent's key file yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RotationObstacle {
+    /// The agent has just started, lacks its cluster's catalog, or takes part in a migration.
+    NotReady,
+    /// These live members, and possibly more, have not started with the same file.
+    OtherFiles(Vec<NodeName>),
+    /// The agent is alone, or the hosts that it misses are at least as many as the live members.
+    NoMajority {
+        /// Including this agent.
+        live: usize,
+        /// Failed members, and known addresses that do not respond.
+        absent: usize,
+    },
+}
+
+/// What an agent knows about the other members.
+pub(super) struct RotationEvidence {
+    /// The records of the other live members; `None` for one that has not arrived.
+    pub(super) records: Vec<Option<NodeRecord>>,
+    /// The hosts that may be the rest of the cluster. `None` while the agent is not ready to judge that.
+    pub(super) absent: Option<usize>,
+}
+
+#[derive(Debug)]
+pub(super) struct FileRotation {
+    /// The ids of the file's keys, the primary one first.
+    file: Vec<KeyId>,
+    step: RotationStep,
+    due: Instant,
+    obstacle: Option<RotationObstacle>,
+    /// An operator has said that the absent hosts are gone.
+    ignores_absent: bool,
+}
+
+impl FileRotation {
+    pub(super) fn new(file: Vec<KeyId>, now: Instant) -> Self {
+        let obstacle = Some(RotationObstacle::NotReady);
+        Self { file, step: RotationStep::Starting, due: now + OFFER_AFTER, obstacle, ignores_absent: false }
+    }
+
+    pub(super) const fn step(&self) -> RotationStep {
+        self.step
+    }
+
+    pub(super) const fn due(&self) -> Instant {
+        self.due
+    }
+
+    pub(super) const fn obstacle(&self) -> Option<&RotationObstacle> {
+        self.obstacle.as_ref()
+    }
+
+    /// What this node's record lists as offered.
+    pub(super) fn offer(&self) -> &[KeyId] {
+        if self.step == RotationStep::Starting { &[] } else { &self.file }
+    }
+
+    /// Counts only while nothing else is in the way. An operator who ends the wait for the catalog on a host that is cut off
+    /// has said nothing about its key file.
+    pub(super) const fn ignore_absent(&mut self) {
+        self.ignores_absent |= matches!(self.obstacle, Some(RotationObstacle::NoMajority { .. }));
+    }
+
+    /// Takes the next step if the members are ready for it.
+    pub(super) fn review(&mut self, evidence: &RotationEvidence, now: Instant) {
+        let first = self.file[0];
+        let offers = |node: &&NodeRecord| node.offered_keys() == self.file;
+        let accepts = |node: &NodeRecord| node.keys().is_some_and(|keys| keys.contains(&first));
+        let uses = |node: &NodeRecord| node.keys().is_some_and(|keys| keys[0] == first);
+        let offering = || evidence.records.iter().flatten().filter(offers);
+        let knows_all = evidence.records.iter().all(Option::is_some);
+        self.obstacle = self.find_obstacle(evidence).filter(|_| self.step <= RotationStep::Offering);
+        self.step = match self.step {
+            RotationStep::Starting | RotationStep::Offering if offering().any(accepts) => {
+                RotationStep::Accepting
+            }
+            RotationStep::Starting if evidence.absent.is_some() => RotationStep::Offering,
+            RotationStep::Offering if self.obstacle.is_none() => RotationStep::Accepting,
+            RotationStep::Accepting if knows_all && offering().all(accepts) => RotationStep::Using,
+            RotationStep::Using if knows_all && offering().all(uses) => RotationStep::Done,
+            unchanged => unchanged,
+        };
+        // A member that offers the file may accept it at any moment, and then waits for this agent.
+        let is_near = self.step >= RotationStep::Accepting || self.obstacle.is_none();
+        self.due = now + if is_near { ROTATING_PAUSE } else { WAITING_PAUSE };
+    }
+
+    fn find_obstacle(&self, evidence: &RotationEvidence) -> Option<RotationObstacle> {
+        let Some(absent) = evidence.absent.filter(|_| evidence.records.iter().all(Option::is_some)) else {
+            return Some(RotationObstacle::NotReady);
+        };
+        let others = evidence.records.iter().flatten().filter(|node| node.offered_keys() != self.file);
+        let names: Vec<NodeName> = others.map(|node| node.name.clone()).take(NAMES_MAX).collect();
+        if !names.is_empty() {
+            return Some(RotationObstacle::OtherFiles(names));
+        }
+        // A lone agent cannot tell whether the members that have left will return.
+        let live = evidence.records.len() + 1;
+        if !self.ignores_absent && (live == 1 || live <= absent) {
+            return Some(RotationObstacle::NoMajority { live, absent });
+        }
+        None
+    }
+}
