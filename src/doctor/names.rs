@@ -112,6 +112,8 @@ finding_names! {
     Forged = "forged", Sender;
     OtherCluster = "other_cluster", Sender;
     MemberMoved = "member_moved", Elsewhere;
+    OtherUser = "other_user", Elsewhere;
+    GossipOpenToAllUsers = "gossip_open_to_all_users", ThisHost;
     Malformed = "malformed", ThisHost;
     OtherProtocol = "other_protocol", Sender;
     DatagramsTooLarge = "datagrams_too_large", ThisHost;

@@ -130,6 +130,8 @@ pub struct SocketFacts {
     pub sends_failed: u64,
     /// Maximum size of datagrams sent and accepted, in bytes.
     pub datagram_max: u64,
+    /// Why an agent without a key cannot tell its own user's datagrams from those of other users, if it cannot.
+    pub open_to_all_users: Option<String>,
 }
 
 /// See [`Examination::disk`].

@@ -1,4 +1,4 @@
-//! Senders whose datagrams are dropped, because of another key, cluster or version.
+//! Senders whose datagrams are dropped, because of another key, cluster, version or user.
 
 use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, show_span};
@@ -10,6 +10,14 @@ const RECENT_MS: u64 = 120_000;
 
 pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
+    if let Some(why) = &facts.examination.socket.open_to_all_users {
+        report.add(
+            DoctorFinding::new(FindingName::GossipOpenToAllUsers, Severity::Note, &facts.examination.node)
+                .seen(format!("this agent has no key, and cannot find out which user has sent a datagram: {why}"))
+                .means("every user of this host can join this agent, read its catalog and register services")
+                .remedy("if other people use this host, start the agent with a key file (`shoal keygen FILE`, --key-file FILE)"),
+        );
+    }
     for stranger in &facts.examination.strangers {
         if let Some((name, mut means, mut remedy)) = explain(facts, stranger) {
             if let Some(node) = lacks_former_settings(facts, stranger) {
@@ -65,7 +73,8 @@ fn lacks_former_settings<'a>(facts: &'a Facts, stranger: &StrangerFacts) -> Opti
 
 /// Whether an agent runs at this address, and a finding says why its datagrams are dropped.
 pub(super) fn is_dropped(facts: &Facts, address: &str) -> bool {
-    let is_all = |why: &str| matches!(why, "other_cluster" | "unknown_key" | "unsealed" | "version");
+    let is_all =
+        |why: &str| matches!(why, "other_cluster" | "unknown_key" | "unsealed" | "version" | "other_user");
     facts
         .examination
         .strangers
@@ -79,6 +88,15 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(FindingName, Stri
     let text = |s: &str| s.to_owned();
     let former = facts.members.iter().find(|m| m.address == *addr && !m.status.is_live());
     Some(match stranger.why.as_str() {
+        "other_user" => (
+            FindingName::OtherUser,
+            text(
+                "this agent has no key, so it accepts gossip only from its own user, and that socket belongs to another user or was closed",
+            ),
+            text(
+                "if both belong to one cluster, give them the same --key-file, run them as one user, or start both with --allow-plaintext",
+            ),
+        ),
         "unknown_key" if !e.sealed => (
             FindingName::SealedElsewhere,
             text("that host encrypts its gossip, but this agent has no key: the two cannot communicate"),
@@ -96,7 +114,7 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(FindingName, Stri
                 format!(
                     "compare `shoal keyring list` on this host and at {addr}; on the host that lacks its \
                     cluster's current key, make that key the only one in the key file, and restart the \
-                    agent; do not reload, which would send the key to every holder of the old one"
+                    agent"
                 )
             }),
         ),

@@ -49,6 +49,7 @@ pub(super) fn healthy() -> Facts {
             ..ProcessFacts::default()
         },
         socket: SocketFacts {
+            open_to_all_users: None,
             receive_buffer: Some(8 << 20),
             send_buffer: Some(8 << 20),
             buffer_wanted: 4 << 20,

@@ -11,12 +11,14 @@ use crate::node::host::OwnAliases;
 use crate::node::joining::farewell::Farewell;
 use crate::node::links::NodeLinks;
 use crate::node::net::interference::Interference;
+use crate::node::net::own_user::OwnUserFilter;
 use crate::node::net::send_refusals::SendRefusals;
 use crate::node::net::udp::{GatewaySocket, SocketStats};
 use crate::node::{StartError, reporting::host_diagnostics};
 use crate::os::DeliveryFailure;
 use crate::request::Reply;
 use crate::view::{LinkedCluster, ViewReader};
+use crate::wire::datagram;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -33,6 +35,8 @@ pub(super) struct Gateway {
     socket: GatewaySocket,
     buffer: Vec<u8>,
     refusals: SendRefusals,
+    /// `None` if gossip is open to whoever has the key, or to everybody. The error says why other users cannot be kept out.
+    own_user: Option<std::io::Result<OwnUserFilter>>,
     interference: Option<Arc<dyn Interference>>,
     links: NodeLinks,
     /// The membership in this host's former cluster, until it has ended.
@@ -40,8 +44,18 @@ pub(super) struct Gateway {
 }
 
 impl Gateway {
-    pub(super) fn new(socket: GatewaySocket, links: NodeLinks, farewell: Option<Farewell>) -> Self {
+    /// With `is_private`, plain datagrams are accepted only from the user that this process runs as.
+    pub(super) fn new(
+        socket: GatewaySocket,
+        is_private: bool,
+        links: NodeLinks,
+        farewell: Option<Farewell>,
+    ) -> Self {
+        // A simulated socket has no inode, and the kernel knows nothing of it.
+        let own_user =
+            socket.addr().filter(|_| is_private && socket.inode().is_some()).map(OwnUserFilter::new);
         Self {
+            own_user,
             socket,
             buffer: vec![0; DATAGRAM_BYTES_MAX],
             refusals: SendRefusals::default(),
@@ -75,7 +89,10 @@ impl Gateway {
     }
 
     pub(super) fn receive(&mut self) -> Option<ReceivedDatagram> {
-        let (length, from) = self.socket.receive(&mut self.buffer)?;
+        let Some((length, from)) = self.socket.receive(&mut self.buffer) else {
+            self.own_user.iter_mut().flatten().for_each(OwnUserFilter::note_drained);
+            return None;
+        };
         tracing::trace!(%from, bytes = length, "received a datagram");
         Some(ReceivedDatagram { from, length })
     }
@@ -83,6 +100,13 @@ impl Gateway {
     /// Passes a datagram to its protocol. Returns whether that was `agent`.
     pub(super) fn deliver(&mut self, datagram: ReceivedDatagram, agent: &mut Agent, now: Instant) -> bool {
         let (from, bytes) = (datagram.from, &self.buffer[..datagram.length]);
+        if let Some(Ok(filter)) = &mut self.own_user
+            && datagram::is_plain(bytes)
+            && !filter.accepts(from, now)
+        {
+            agent.handle_other_user(from, now);
+            return false;
+        }
         let is_of_former =
             self.farewell.as_mut().is_some_and(|it| it.handle_datagram(from, bytes, agent, now));
         let is_own = !is_of_former && !self.links.links.handle_datagram(from, bytes, now);
@@ -110,7 +134,12 @@ impl Gateway {
     pub(super) fn flush(&mut self, agent: &mut Agent, now: Instant) {
         while let Some(out) = self.poll_datagram(agent) {
             tracing::trace!(to = %out.to, bytes = out.bytes.len(), "sent a datagram");
-            if self.interference.as_ref().is_none_or(|i| i.lets_out(out.to, out.bytes.len())) {
+            let is_withheld = match &mut self.own_user {
+                Some(Ok(filter)) => datagram::is_plain(&out.bytes) && !filter.sends_to(out.to, now),
+                Some(Err(_)) | None => false,
+            };
+            if !is_withheld && self.interference.as_ref().is_none_or(|i| i.lets_out(out.to, out.bytes.len()))
+            {
                 self.refusals.note(out.to, self.socket.send(out.to, &out.bytes).as_ref(), now);
             }
             agent.recycle(out.bytes);
@@ -165,7 +194,13 @@ impl Gateway {
 
     pub(super) fn socket_facts(&self, agent: &Agent) -> SocketFacts {
         let datagram_max = agent.config().max_datagram_bytes;
-        host_diagnostics::socket(self.socket.buffers(), self.stats().sends_failed, datagram_max)
+        SocketFacts {
+            open_to_all_users: self
+                .own_user
+                .as_ref()
+                .and_then(|filter| Some(filter.as_ref().err()?.to_string())),
+            ..host_diagnostics::socket(self.socket.buffers(), self.stats().sends_failed, datagram_max)
+        }
     }
 
     // ---- links

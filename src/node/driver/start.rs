@@ -191,10 +191,11 @@ impl BoundNode {
         let programs = JoinPrograms::new(setup.join_programs, runtime.clone());
         let storage = StateKeeper::new(commits, setup.data_dir, setup.keys);
         storage.report_durable_keys(&mut agent, now);
+        let is_private = agent.keyring().is_none() && !setup.allow_plaintext;
         let driver = Driver {
             agent,
             clock,
-            gateway: Gateway::new(socket, links, run.farewell),
+            gateway: Gateway::new(socket, is_private, links, run.farewell),
             reporter,
             storage,
             discovery: Discovery::new(joiner, programs, setup.addresses.advertise.is_some()),

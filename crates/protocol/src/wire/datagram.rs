@@ -65,6 +65,9 @@ pub enum Dropped {
     /// Received before: the network duplicated it, or somebody recorded it and sent it again.
     #[error("replayed")]
     Replayed,
+    /// Plain, and not sent by the user that this agent runs as.
+    #[error("other_user")]
+    OtherUser,
 }
 
 impl Dropped {
@@ -79,6 +82,7 @@ impl Dropped {
             Self::Unsealed => "unsealed",
             Self::Forged => "forged",
             Self::Replayed => "replayed",
+            Self::OtherUser => "other_user",
         }
     }
 }
@@ -182,6 +186,13 @@ pub fn cluster_of(bytes: &[u8]) -> Option<ClusterHash> {
     let hash = header.last_chunk::<8>()?;
     (header.starts_with(&MAGIC) && header[2] == PROTOCOL_VERSION)
         .then(|| ClusterHash(u64::from_le_bytes(*hash)))
+}
+
+/// Whether the bytes are a datagram of this layout that is not sealed.
+pub fn is_plain(bytes: &[u8]) -> bool {
+    cluster_of(bytes).is_some_and(|cluster| {
+        read(bytes, cluster, bytes.len()).is_ok_and(|(header, _)| header.key.is_none())
+    })
 }
 
 /// Replaces the cluster of a datagram that this agent has built and not sealed yet.

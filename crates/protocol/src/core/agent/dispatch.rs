@@ -22,6 +22,12 @@ use std::time::Duration;
 impl Agent {
     // ---- datagrams
 
+    /// Counts a datagram that the caller has dropped because another user of the host has sent it.
+    pub fn handle_other_user(&mut self, from: SocketAddr, now: Instant) {
+        self.cx.at(now);
+        self.transport.drop_from(from, crate::wire::Dropped::OtherUser, &mut self.cx);
+    }
+
     /// Handles a datagram that arrived from `from`. Errors are counted, and the rest of an invalid datagram
     /// is dropped.
     pub fn handle_datagram(&mut self, from: SocketAddr, bytes: &[u8], now: Instant) {

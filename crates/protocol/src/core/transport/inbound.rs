@@ -198,7 +198,7 @@ impl PeerTransport {
 
     /// Counts a dropped datagram. Records its sender too, if the reason says something about the configuration of this
     /// host or the sender's.
-    fn drop_from(&mut self, source: SocketAddr, why: Dropped, cx: &mut Cx) {
+    pub(crate) fn drop_from(&mut self, source: SocketAddr, why: Dropped, cx: &mut Cx) {
         cx.out.count_drop(why.as_str());
         match why {
             Dropped::Oversize
@@ -207,6 +207,7 @@ impl PeerTransport {
             | Dropped::OtherCluster
             | Dropped::Unsealed
             | Dropped::Malformed
+            | Dropped::OtherUser
             | Dropped::Forged => self.unknown_senders.note(source, why.as_str(), None, cx.now),
             Dropped::Replayed => {}
         }

@@ -1,0 +1,135 @@
+//! Asks the kernel which user owns another socket of this host, with sock_diag(7).
+//!
+//! A query is one lookup in the kernel's hash table and needs no privileges. `/proc/net/udp` has the same data, but reading it
+//! walks every socket of the host.
+
+use socket2::Socket;
+use std::io::{self, Read as _};
+use std::net::{IpAddr, SocketAddr};
+
+const NETLINK_SOCK_DIAG: i32 = 4;
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const NLM_F_REQUEST: u16 = 1;
+const TCP_ESTABLISHED: u8 = 1;
+/// `struct nlmsghdr`.
+const HEADER_BYTES: usize = 16;
+/// Where `idiag_state` and `idiag_uid` of `struct inet_diag_msg` are in a response.
+const STATE_AT: usize = HEADER_BYTES + 1;
+const UID_AT: usize = HEADER_BYTES + 64;
+
+/// Finds the sockets in the network namespace of the thread that has opened it.
+#[derive(Debug)]
+pub(crate) struct SocketOwners(Socket);
+
+impl SocketOwners {
+    /// Fails on systems other than Linux, and where a sandbox forbids netlink.
+    pub(crate) fn open() -> io::Result<Self> {
+        const AF_NETLINK: i32 = 16;
+        if !cfg!(target_os = "linux") {
+            return Err(io::Error::new(
+                io::ErrorKind::Unsupported,
+                "only Linux reports the owners of sockets",
+            ));
+        }
+        let socket = Socket::new(AF_NETLINK.into(), socket2::Type::DGRAM, Some(NETLINK_SOCK_DIAG.into()))?;
+        // The kernel queues its response before `send` returns.
+        socket.set_nonblocking(true)?;
+        Ok(Self(socket))
+    }
+
+    /// The user whose UDP socket would receive a datagram from `own` to `other`. `None` if there is no such socket, and also
+    /// if the kernel lacks the module `udp_diag`.
+    pub(crate) fn of_udp(&self, own: SocketAddr, other: SocketAddr) -> io::Result<Option<u32>> {
+        // For UDP, the kernel reads the two addresses in the order of a datagram's header.
+        Ok(self.find(nix::libc::IPPROTO_UDP, own, other)?.map(|(_, uid)| uid))
+    }
+
+    /// The user who has connected from `other` to `own`. `None` unless that socket is still open and established, because
+    /// the kernel reports user 0 for one that was closed.
+    pub(crate) fn of_tcp(&self, own: SocketAddr, other: SocketAddr) -> io::Result<Option<u32>> {
+        let found = self.find(nix::libc::IPPROTO_TCP, other, own)?;
+        Ok(found.filter(|(state, _)| *state == TCP_ESTABLISHED).map(|(_, uid)| uid))
+    }
+
+    /// Returns the socket's state and owner.
+    fn find(&self, protocol: i32, source: SocketAddr, target: SocketAddr) -> io::Result<Option<(u8, u32)>> {
+        let (family, source_ip, target_ip) = match (source.ip().to_canonical(), target.ip().to_canonical()) {
+            (IpAddr::V4(source), IpAddr::V4(target)) => {
+                let padded = |octets: [u8; 4]| [&octets[..], &[0; 12]].concat();
+                (nix::libc::AF_INET, padded(source.octets()), padded(target.octets()))
+            }
+            (IpAddr::V6(source), IpAddr::V6(target)) => {
+                (nix::libc::AF_INET6, source.octets().to_vec(), target.octets().to_vec())
+            }
+            (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => return Ok(None),
+        };
+        // `struct inet_diag_req_v2`: family, protocol, no extensions, all states, the ends, any interface, and no cookie.
+        let query: [&[u8]; 8] = [
+            &[family as u8, protocol as u8, 0, 0],
+            &[0xff; 4],
+            &source.port().to_be_bytes(),
+            &target.port().to_be_bytes(),
+            &source_ip,
+            &target_ip,
+            &[0; 4],
+            &[0xff; 8],
+        ];
+        let query = query.concat();
+        let length = (HEADER_BYTES + query.len()) as u32;
+        let request: [&[u8]; 5] = [
+            &length.to_ne_bytes(),
+            &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
+            &NLM_F_REQUEST.to_ne_bytes(),
+            &[0; 8],
+            &query,
+        ];
+        self.0.send(&request.concat())?;
+        let mut response = [0; 512];
+        let length = (&self.0).read(&mut response)?;
+        // Any other type of message is an error, which normally says that there is no such socket.
+        if response[4..6] != SOCK_DIAG_BY_FAMILY.to_ne_bytes() {
+            return Ok(None);
+        }
+        let uid = response[..length]
+            .get(UID_AT..)
+            .and_then(<[u8]>::first_chunk)
+            .ok_or(io::ErrorKind::InvalidData)?;
+        Ok(Some((response[STATE_AT], u32::from_ne_bytes(*uid))))
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+    use std::net::{TcpListener, TcpStream, UdpSocket};
+
+    fn own_user() -> Option<u32> {
+        Some(nix::unistd::geteuid().as_raw())
+    }
+
+    #[test]
+    fn udp_socket_has_an_owner_while_it_is_open() {
+        let owners = SocketOwners::open().unwrap();
+        let own = SocketAddr::from(([127, 0, 0, 1], 9));
+        let socket = UdpSocket::bind("127.0.0.77:0").unwrap();
+        let addr = socket.local_addr().unwrap();
+        assert_eq!(owners.of_udp(own, addr).unwrap(), own_user());
+        assert_eq!(owners.of_udp(addr, own).unwrap(), None, "the order of the addresses matters");
+    }
+
+    #[test]
+    fn only_an_established_connection_identifies_its_user() {
+        let owners = SocketOwners::open().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let own = listener.local_addr().unwrap();
+        let caller = TcpStream::connect(own).unwrap();
+        let (_accepted, from) = listener.accept().unwrap();
+        assert_eq!(owners.of_tcp(own, from).unwrap(), own_user());
+        assert_eq!(owners.of_tcp(from, own).unwrap(), own_user());
+
+        caller.shutdown(std::net::Shutdown::Write).unwrap();
+        assert_eq!(owners.of_tcp(own, from).unwrap(), None);
+        // The kernel falls back on a listener if no connection matches.
+        assert_eq!(owners.of_tcp(SocketAddr::from(([127, 0, 0, 1], 9)), own).unwrap(), None);
+    }
+}
