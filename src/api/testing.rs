@@ -4,7 +4,7 @@
 //! the other nodes. Tests of the API call it directly, and those of the client and the commands
 //! [over a socket](crate::client::testing).
 
-use crate::api::access::Access;
+use crate::api::access::{Access, Allowed, Principal, Rules};
 use crate::api::{Api, Context, HistoryReader, Limits, LogFeed, StaticInfo};
 use crate::callers::{CallerRecorder, CallerSurveyor, RestoredCallers};
 use crate::core::ForceLeaveError;
@@ -271,7 +271,12 @@ impl World {
     }
 
     pub(crate) fn with_limits(limits: Limits) -> Self {
-        Self::with(limits, Arc::default())
+        // The requests of most tests have no caller.
+        let anybody = Allowed { words: vec!["*".to_owned()], principals: vec![Principal::Anybody] };
+        Self::with(
+            limits,
+            Arc::new(Access::new(Rules { administer: Some(anybody), ..Rules::default() }, None, Vec::new())),
+        )
     }
 
     /// With access rules.

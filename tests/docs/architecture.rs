@@ -35,6 +35,8 @@ const LAYERS: &[(&str, &[&str])] = &[
             "subnet",
             "pools",
             "responses",
+            "os",
+            "console",
         ],
     ),
     ("callers", &["edge", "model", "core", "view", "request", "node", "os", "console"]),

@@ -21,7 +21,7 @@ pub(super) use tls::{CertificateFiles, TlsTerminator};
 
 use super::connections::{allowed, connection_pool};
 use crate::agent::accept::AcceptReserve;
-use crate::api::access::Caller;
+use crate::api::access::{Caller, TcpConnection};
 use crate::api::{Answering, Api};
 use crate::edge::task;
 use crate::pools::{FairPool, LeaseActivity, PoolMeters, PoolName};
@@ -122,7 +122,7 @@ impl ApiServer {
         #[cfg(test)]
         if let Some(process) = crate::edge::simulated() {
             let serving = serving.clone();
-            process.listen(move |stream, caller| serving.take(stream, caller, Offer::Everything));
+            process.listen(move |stream, caller| serving.take(stream, caller, None, Offer::Everything));
         }
         let (state, handle) = (serving.clone(), runtime.clone());
         let serve_unix = Arc::new(move |unix| {
@@ -186,11 +186,17 @@ struct ListenerState<A> {
 
 impl<A: HttpHandler> ListenerState<A> {
     /// Serves a connection unless the pool refuses it.
-    fn take(&self, stream: impl ApiStream + 'static, caller: Caller, offer: Offer) {
+    fn take(
+        &self,
+        stream: impl ApiStream + 'static,
+        caller: Caller,
+        tcp: Option<TcpConnection>,
+        offer: Offer,
+    ) {
         let Some(lease) = self.pool.take(caller.pool_client()) else { return };
         let (state, stream) = (self.clone(), Box::new(stream));
         drop(self.tasks.spawn(task::inherit(async move {
-            lease.unless_evicted(pin!(connection(stream, caller, offer, state, lease.activity()))).await;
+            lease.unless_evicted(pin!(connection(stream, caller, tcp, offer, state, lease.activity()))).await;
         })));
     }
 
@@ -202,9 +208,18 @@ impl<A: HttpHandler> ListenerState<A> {
             let Some(Some(stream)) = lease.unless_evicted(pin!(tls.accept(stream, caller))).await else {
                 return;
             };
+            let (socket, session) = stream.get_ref();
+            let tcp = tcp_connection(socket, session.peer_certificates().is_some());
             let stream = Box::new(stream);
             lease
-                .unless_evicted(pin!(connection(stream, caller, Offer::Everything, state, lease.activity())))
+                .unless_evicted(pin!(connection(
+                    stream,
+                    caller,
+                    tcp,
+                    Offer::Everything,
+                    state,
+                    lease.activity()
+                )))
                 .await;
         })));
     }
@@ -224,7 +239,7 @@ impl<A: HttpHandler> ListenerState<A> {
         let mut reserve = AcceptReserve::new("api", &self.pool);
         while let Some((stream, _)) = until.run_until_cancelled(reserve.accept(|| listener.accept())).await {
             let caller = who_calls(&stream);
-            self.take(stream, caller, Offer::Everything);
+            self.take(stream, caller, None, Offer::Everything);
             self.pool.let_evicted_close().await;
         }
     }
@@ -239,7 +254,10 @@ impl<A: HttpHandler> ListenerState<A> {
             }
             match &tls {
                 Some(tls) => self.take_tls(stream, Caller::Tcp(from), Arc::clone(tls)),
-                None => self.take(stream, Caller::Tcp(from), offer),
+                None => {
+                    let tcp = tcp_connection(&stream, false);
+                    self.take(stream, Caller::Tcp(from), tcp, offer);
+                }
             }
             self.pool.let_evicted_close().await;
         }
@@ -266,6 +284,10 @@ fn who_calls(stream: &tokio::net::UnixStream) -> Caller {
     }
 }
 
+fn tcp_connection(stream: &tokio::net::TcpStream, has_client_certificate: bool) -> Option<TcpConnection> {
+    Some(TcpConnection { local: stream.local_addr().ok()?, has_client_certificate })
+}
+
 /// Any connection. hyper's servers are large, so they are compiled once for a boxed stream instead of once per transport.
 trait ApiStream: AsyncRead + AsyncWrite + Unpin + Send {}
 
@@ -274,6 +296,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> ApiStream for S {}
 async fn connection(
     stream: Box<dyn ApiStream>,
     caller: Caller,
+    tcp: Option<TcpConnection>,
     offer: Offer,
     ListenerState { api, backlog, stop, .. }: ListenerState<impl HttpHandler>,
     activity: &Arc<LeaseActivity>,
@@ -290,6 +313,9 @@ async fn connection(
         let service = service_fn(|mut request: Request<Incoming>| {
             has_asked.store(true, Ordering::Relaxed);
             request.extensions_mut().insert(caller);
+            if let Some(tcp) = tcp.filter(|_| !request.method().is_safe()) {
+                request.extensions_mut().insert(tcp);
+            }
             let waited = waited.lock().unwrap_or_else(PoisonError::into_inner).take();
             let waited = waited.or_else(|| (offer == Offer::Xds).then(only_xds));
             let parkable = may_be_parked(&request);

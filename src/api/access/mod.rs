@@ -4,7 +4,7 @@
 //! callers on the Unix socket (`SO_PEERCRED`, unix(7)). Callers over TCP present a token (RFC 6750), and must
 //! address the agent by a permitted host name, which prevents DNS rebinding. The rules come from the parsed
 //! configuration, and can be replaced while the agent runs. This module reads no files and resolves no names.
-//! Without rules, every user who can open the socket may do everything.
+//! Without rules, every user who can open the socket may do everything except steer the agent or change keys.
 //!
 //! Each request is admitted before its handler runs. Some permissions depend on the name of a service, which is only in the
 //! request body or in the registrations. The handler checks these permissions. It reads the registrations from the view,
@@ -15,6 +15,7 @@ mod browsers;
 pub(crate) mod policy;
 pub(crate) mod tokens;
 
+use crate::os::socket_owners::SocketOwners;
 use crate::pools::PoolClient;
 use crate::view::Exposition;
 use arc_swap::ArcSwap;
@@ -78,6 +79,23 @@ impl fmt::Display for Caller {
             Self::Tcp(addr) => write!(f, "{addr} over TCP"),
             Self::Unknown => f.write_str("an unknown caller"),
         }
+    }
+}
+
+/// What the listener knows about a TCP connection besides its peer. It is stored in the extensions of requests that change
+/// something.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TcpConnection {
+    /// The agent's end.
+    pub(crate) local: SocketAddr,
+    /// Whether TLS has verified a certificate of the client.
+    pub(crate) has_client_certificate: bool,
+}
+
+impl TcpConnection {
+    /// The user of the process that is connected from `from`, if that process runs on this host.
+    fn local_user(self, from: SocketAddr) -> Option<u32> {
+        SocketOwners::open().and_then(|owners| owners.of_tcp(self.local, from)).ok().flatten()
     }
 }
 
@@ -256,6 +274,10 @@ impl Access {
         if caller.credential == Credential::Invalid && matches!(permission, Permission::Consul { .. }) {
             caller.credential = Credential::ForConsul;
         }
+        // A deregistration can name the check that stands for the node's maintenance.
+        let may_steer = permission == Permission::Steer
+            || (permission == Permission::Register && parts.uri.path().contains("/deregister"));
+        caller.is_operator = may_steer && policy.is_operator(peer, parts);
         let mut verdict =
             browsers::check(&policy, peer, parts).and_then(|()| policy.check(caller, permission));
         if let Err(denial) = &mut verdict

@@ -1,9 +1,11 @@
 //! Who a caller is, and what it may do. These decisions depend only on the configuration and the request.
 
-use super::tokens::{Credential, NamedTokens, Requester, TokenName};
-use super::{AccessDenial, Allowed, Caller, DenialCause, Rules, Token};
+use super::tokens::{self, Credential, NamedTokens, Requester, TokenName};
+use super::{AccessDenial, Allowed, Caller, DenialCause, Rules, TcpConnection, Token};
 use crate::model::phrases::TOKEN_EXPECTED;
 use crate::subnet::Subnet;
+use http::request::Parts;
+use std::borrow::Cow;
 
 /// What a request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +29,9 @@ pub(crate) enum Permission<'a> {
     Scripts,
     /// To change the node or its place in the cluster.
     Administer,
+    /// To stop the agent, change its membership or configuration, or drain its node. Like [`Self::Administer`], but without
+    /// a rule it is only for an [operator](Requester::is_operator).
+    Steer,
     /// Like [`Self::Administer`], on the Unix socket.
     ListKeys,
     /// Like [`Self::ListKeys`], as root or the agent's user.
@@ -88,12 +93,12 @@ impl AccessPolicy {
         in_query: Option<&'a [u8]>,
     ) -> Requester {
         let (Caller::Tcp(addr), TokenMode::Required) = (peer, self.mode) else {
-            return Requester { peer, credential: Credential::NotRequired };
+            return Requester::new(peer, Credential::NotRequired);
         };
         let (mut has_token, mut is_shared) = (in_query.is_some(), false);
         for token in in_headers.chain(if self.accepts_query { in_query } else { None }) {
             if let Some(name) = self.named.name_of(token) {
-                return Requester { peer, credential: Credential::Named(name) };
+                return Requester::new(peer, Credential::Named(name));
             }
             has_token = true;
             is_shared |= self.token.as_ref().is_some_and(|shared| shared.is(token));
@@ -106,7 +111,24 @@ impl AccessPolicy {
         } else {
             Credential::Invalid
         };
-        Requester { peer, credential }
+        Requester::new(peer, credential)
+    }
+
+    /// Whether a caller is root or the agent's user, or has the token of `http_token_file` or a verified client certificate.
+    pub(super) fn is_operator(&self, peer: Caller, parts: &Parts) -> bool {
+        let is_privileged = |uid| uid == 0 || Some(uid) == self.owner;
+        let in_query = tokens::in_query(parts).filter(|_| self.accepts_query);
+        let mut sent = tokens::in_headers(&parts.headers).map(Cow::Borrowed).chain(in_query);
+        if self.token.as_ref().is_some_and(|token| sent.any(|sent| token.is(&sent))) {
+            return true;
+        }
+        match (peer, parts.extensions.get::<TcpConnection>()) {
+            (Caller::Unix { uid, .. }, _) => is_privileged(uid),
+            (Caller::Tcp(from), Some(connection)) => {
+                connection.has_client_certificate || connection.local_user(from).is_some_and(is_privileged)
+            }
+            (Caller::Tcp(_), None) | (Caller::Unknown, _) => false,
+        }
     }
 
     pub(super) fn check(&self, caller: Requester, permission: Permission<'_>) -> Result<(), AccessDenial> {
@@ -150,6 +172,17 @@ impl AccessPolicy {
             Permission::Administer if is_trusted => needs_token("to administer this agent"),
             Permission::Administer => {
                 require("access.administer", rules.administer.as_ref(), caller, "to administer this agent")
+            }
+            Permission::Steer => {
+                self.check(caller, Permission::Administer)?;
+                if rules.administer.is_some() || caller.is_operator {
+                    return Ok(());
+                }
+                Err(AccessDenial::by_rule(format!(
+                    "only root and the agent's user may stop, reload or drain this agent or change its membership, and the \
+                     caller is {caller}; use sudo or the token of http_token_file, or allow every caller with this line in the \
+                     agent's configuration: access.administer = [\"*\"]"
+                )))
             }
             Permission::ListKeys | Permission::ChangeKeys => {
                 self.check(caller, Permission::Administer)?;

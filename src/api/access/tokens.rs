@@ -77,9 +77,16 @@ pub(crate) enum Credential {
 pub(crate) struct Requester {
     pub(crate) peer: Caller,
     pub(crate) credential: Credential,
+    /// See [`AccessPolicy::is_operator`](super::policy::AccessPolicy::is_operator). Finding that out can take system calls, so
+    /// it is `false` for requests that cannot need it.
+    pub(crate) is_operator: bool,
 }
 
 impl Requester {
+    pub(super) const fn new(peer: Caller, credential: Credential) -> Self {
+        Self { peer, credential, is_operator: false }
+    }
+
     /// The named token.
     pub(crate) const fn token(self) -> Option<TokenName> {
         if let Credential::Named(name) = self.credential { Some(name) } else { None }

@@ -14,7 +14,8 @@ use crate::definition::file::is_script;
 use crate::definition::relayed::RelayedChange;
 use crate::definition::{check_registration, check_update, make_ids_unique, service_registration};
 use crate::model::{
-    CheckDefinition, CheckId, CheckStatus, InstanceId, LocalCommand, LocalError, ServiceDefinition,
+    CheckDefinition, CheckId, CheckStatus, InstanceId, LocalCommand, LocalError, NODE_MAINTENANCE,
+    ServiceDefinition,
 };
 use crate::request::{Request, RequestError};
 use http::StatusCode;
@@ -54,6 +55,7 @@ impl Call {
     pub(crate) fn may_change_check(&self, id: &CheckId) -> Result<(), Failure> {
         let view = self.app.view.load();
         match view.local().checks.get(id) {
+            Some(_) if id.as_str() == NODE_MAINTENANCE => self.permits(Permission::Steer),
             Some(check) if !view.local().is_listed(check) => self.permits(Permission::Administer),
             Some(check) => self.may_change_checks_of(check.definition.service_id.as_ref()),
             None => Ok(()),

@@ -116,7 +116,10 @@ async fn run(
         _ => None,
     };
     let lookup = lookup.map(Box::new);
-    let is_logged = matches!(permission, Permission::Administer | Permission::ChangeKeys | Permission::Drain);
+    let is_logged = matches!(
+        permission,
+        Permission::Administer | Permission::Steer | Permission::ChangeKeys | Permission::Drain
+    );
     let changed = is_logged.then(|| uri.path().to_owned());
     let copies = copied(&headers);
     drop((uri, headers));

@@ -128,11 +128,11 @@ pub(crate) static ROUTES: &[ApiRoute] = routes! {
     "/v1/agent/host"                    GET            Read       Nothing  Own       Nothing   Local  |call| agent::host(&call);
     "/v1/agent/metrics"                 GET            Read       Nothing  Own       Nothing   Local  |call| metrics::agent(&call);
     "/v1/agent/monitor"                 GET            Read       Nothing  Own       Nothing   Local  |call| monitor::stream(&call);
-    "/v1/agent/maintenance"             PUT            Administer Nothing  Own       Nothing   Local  |call| local_writes::node_maintenance(call).await;
-    "/v1/agent/join/:id"                PUT            Administer Nothing  Own       Nothing   Local  |call| agent::join(call).await;
-    "/v1/agent/leave"                   PUT            Administer Nothing  Own       Nothing   Local  |call| agent::leave(call).await;
-    "/v1/agent/force-leave/:id"         PUT            Administer Nothing  Own       Nothing   Local  |call| agent::force_leave(call).await;
-    "/v1/agent/reload"                  PUT            Administer Nothing  Own       Nothing   Local  |call| agent::reload(call).await;
+    "/v1/agent/maintenance"             PUT            Steer      Nothing  Own       Nothing   Local  |call| local_writes::node_maintenance(call).await;
+    "/v1/agent/join/:id"                PUT            Steer      Nothing  Own       Nothing   Local  |call| agent::join(call).await;
+    "/v1/agent/leave"                   PUT            Steer      Nothing  Own       Nothing   Local  |call| agent::leave(call).await;
+    "/v1/agent/force-leave/:id"         PUT            Steer      Nothing  Own       Nothing   Local  |call| agent::force_leave(call).await;
+    "/v1/agent/reload"                  PUT            Steer      Nothing  Own       Nothing   Local  |call| agent::reload(call).await;
     "/v1/coordinate/update"             PUT            Administer Nothing  Own       Nothing   Local  |_| coordinate::update();
     "/v1/event/fire/:id"                PUT_POST       Administer Nothing  Own       Nothing   Local  |call| event::fire(call).await;
     "/v1/event/list"                    GET            Read       Nothing  Own       Nothing   Local  |call| event::list(&call).await;
@@ -158,8 +158,8 @@ pub(crate) static ROUTES: &[ApiRoute] = routes! {
     "/v1/shoal/callers/missing"         GET            Callers    Overview Own       Nothing   Local  |call| callers::list(&call, CallerListing::Missing).await;
     "/v1/shoal/callers/graph"           GET            Callers    Overview Own       Nothing   Local  |call| callers::list(&call, CallerListing::Graph).await;
     "/v1/shoal/callers/template"        PUT            Read       Nothing  Own       Nothing   Local  |call| callers::keep_template_current(call).await;
-    "/v1/shoal/stop"                    PUT            Administer Nothing  Own       Nothing   Local  |call| agent::stop(call).await;
-    "/v1/shoal/stop-waiting"            PUT            Administer Nothing  Own       Nothing   Local  |call| status::stop_waiting(&call).await;
+    "/v1/shoal/stop"                    PUT            Steer      Nothing  Own       Nothing   Local  |call| agent::stop(call).await;
+    "/v1/shoal/stop-waiting"            PUT            Steer      Nothing  Own       Nothing   Local  |call| status::stop_waiting(&call).await;
     "/v1/shoal/protect"                 GET            Read       Nothing  Own       Nothing   Local  |call| protect::report(&call).await;
     "/v1/shoal/drains"                  GET            Read       Nothing  Own       Nothing   Local  |call| drains::list(&call);
     "/v1/shoal/drains/:id"              PUT_DELETE     Drain      Overview Own       Nothing   Local  |call| drains::change(&call).await;

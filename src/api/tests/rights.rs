@@ -41,11 +41,11 @@ const RULES: &[(&str, &str, &str)] = &[
          catalog/register catalog/deregister",
     ),
     ("", "some", "shoal/holders/"),
+    ("", "administer", "coordinate/update event/fire/ shoal/registrars/"),
     (
         "",
-        "administer",
-        "agent/maintenance agent/leave agent/reload agent/join/ agent/force-leave/ coordinate/update event/fire/ \
-         shoal/stop shoal/stop-waiting shoal/registrars/",
+        "steer",
+        "agent/maintenance agent/leave agent/reload agent/join/ agent/force-leave/ shoal/stop shoal/stop-waiting",
     ),
     (
         "read",
@@ -130,6 +130,11 @@ impl Case {
             Some(("rebound.example", ..)) => return false,
             Some((_, "origin", "http://other.example")) if method != Method::GET => return false,
             _ => {}
+        }
+        if rule == "steer" {
+            let is_operator =
+                self.way == Way::Socket || (self.tokens, self.token) == (Tokens::Valid, Some("single"));
+            return (is_operator || self.others.is_some()) && self.is_allowed(method, "administer", false);
         }
         let rule = match (is_forwarded, method) {
             (true, &Method::GET) => "read",
