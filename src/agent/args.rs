@@ -126,7 +126,7 @@ impl AgentArgs {
     pub fn with_environment(mut self) -> Self {
         let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
         let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
-        self.environment = variables.filter(|(name, _)| name.starts_with("SHOAL_")).collect();
+        self.environment = variables.filter(|(name, _)| name.starts_with("SHOAL")).collect();
         self
     }
 }

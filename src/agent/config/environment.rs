@@ -6,7 +6,7 @@
 //! removed, and a comment in a value causes a warning.
 
 use super::raw::{Origin, RawConfig, known};
-use super::{ConfigFault, templates};
+use super::{ConfigFault, restrictions, templates};
 use crate::agent::args::AgentArgs;
 use crate::model::unquoted;
 use std::path::{Path, PathBuf};
@@ -59,9 +59,17 @@ pub(super) fn paths(args: &AgentArgs, key: &str) -> Vec<PathBuf> {
 pub(super) fn add(raw: &mut RawConfig, args: &AgentArgs) -> Result<(), ConfigFault> {
     let mut unknown = Vec::new();
     for (name, text) in &args.environment {
-        let Some(key) = name.strip_prefix(PREFIX).map(str::to_lowercase) else { continue };
         let Some(text) = value_of(text) else { continue };
         let origin = Origin::Variable(name.as_str().into());
+        let key = name.strip_prefix(PREFIX).map(str::to_lowercase);
+        if key.as_deref().and_then(known).is_none()
+            && let Some(rest) = name.strip_prefix("SHOAL")
+            && let Some(fault) =
+                restrictions::misspelt_guard(rest.to_lowercase().trim_start_matches('_'), origin.clone())
+        {
+            return Err(fault);
+        }
+        let Some(key) = key else { continue };
         if text.contains(" #") || text.contains("\t#") {
             raw.note(format!("{origin}: {text:?} has a comment in it: expected the value alone"));
         }

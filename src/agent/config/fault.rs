@@ -31,6 +31,18 @@ pub enum ConfigFault {
         /// Known keys with similar names.
         want: String,
     },
+    /// Two files give one key of `[access]` or `[tokens]` different values.
+    #[error(
+        "{origin}: {key} has another value at {earlier}: expected the key in one file, or the same value in both"
+    )]
+    Conflict {
+        /// Where the later value was found.
+        origin: Origin,
+        /// The key, with its table.
+        key: String,
+        /// Where the earlier value was found.
+        earlier: Origin,
+    },
     /// An invalid definition of a service or check.
     #[error("{origin}: {what}: {why}")]
     Definition {
@@ -89,6 +101,7 @@ impl ConfigFault {
                 *path = without_keys(&path.to_string_lossy()).into();
                 hide(error);
             }
+            Self::Conflict { key, .. } => hide(key),
             Self::Unworkable(_) => {}
         }
         self

@@ -10,6 +10,8 @@ use toml::de::DeValue;
 pub(super) struct KeyLines {
     table: Origin,
     keys: BTreeMap<String, usize>,
+    /// The parts of the same table in later files.
+    continued: Vec<Self>,
 }
 
 /// Prepared queries accept a key in several spellings.
@@ -26,7 +28,7 @@ impl KeyLines {
             keys.insert(key.get_ref().to_string(), line);
             keys.extend(Self::new(value.get_ref(), Origin::Default, lines).keys);
         }
-        Self { table, keys }
+        Self { table, keys, continued: Vec::new() }
     }
 
     /// One for each item of a list, or for a value that is no list.
@@ -37,10 +39,17 @@ impl KeyLines {
             .collect()
     }
 
-    /// Where a key is. Where the table is, if it has no such key.
+    pub(super) fn continue_with(&mut self, later: Self) {
+        self.continued.push(later);
+    }
+
+    /// Where a key first is. Where the table is, if it has no such key.
     pub(super) fn origin(&self, key: &str) -> Origin {
-        let line = self.keys.get(key).or_else(|| self.keys.get(&folded(key)));
-        line.map_or_else(|| self.table.clone(), |line| self.table.at_line(*line))
+        let find = |key: &str| {
+            let mut parts = std::iter::once(self).chain(&self.continued);
+            parts.find_map(|part| Some(part.table.at_line(*part.keys.get(key)?)))
+        };
+        find(key).or_else(|| find(&folded(key))).unwrap_or_else(|| self.table.clone())
     }
 }
 

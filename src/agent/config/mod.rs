@@ -24,6 +24,7 @@ mod protect;
 mod queries;
 mod raw;
 mod remark;
+mod restrictions;
 mod scripts;
 mod section;
 mod settings;

@@ -7,7 +7,7 @@ use super::remark::Remark;
 use super::sources::{ConfigDirectory, ConfigFile, Language};
 use super::table::all_keys;
 use super::templates::{self, RawTemplate};
-use super::{ConfigFault, environment, links, protect, queries, syntax};
+use super::{ConfigFault, environment, links, protect, queries, restrictions, syntax};
 use crate::agent::args::AgentArgs;
 use crate::definition::lines::LineIndex;
 use crate::node::files;
@@ -280,6 +280,13 @@ impl RawConfig {
 
     /// Sets a value and replaces an existing one.
     pub(super) fn set(&mut self, key: &'static str, value: toml::Value, origin: Origin) {
+        if restrictions::MERGED.contains(&key)
+            && let (Some((toml::Value::Table(earlier), _)), toml::Value::Table(later)) =
+                (self.values.get_mut(key), &value)
+        {
+            restrictions::merge(earlier, later.clone(), true);
+            return;
+        }
         self.key_lines.remove(key);
         self.values.insert(key, (value, origin));
     }
@@ -362,9 +369,14 @@ impl RawConfig {
         let path: Arc<Path> = Arc::from(path);
         self.parsed_files.push(Arc::clone(&path));
         let lines = LineIndex::new(text);
-        let mut fault = None;
+        let place = |offset| Origin::File(Arc::clone(&path), lines.at(offset));
+        let misplaced =
+            |(key, value): (&toml::Spanned<toml::de::DeString<'_>>, &toml::Spanned<DeValue<'_>>)| {
+                restrictions::misplaced_guard(key.get_ref(), value.get_ref(), &place)
+            };
+        let mut fault = table.get_ref().iter().find_map(misplaced);
         for (key, value) in table.get_ref() {
-            let origin = Origin::File(Arc::clone(&path), lines.at(key.span().start));
+            let origin = place(key.span().start);
             let name: &str = key.get_ref();
             if let Some(is_service) = definitions::holds(name) {
                 let value = value.get_ref();
@@ -405,7 +417,9 @@ impl RawConfig {
                 self.key_lines.entry(known).or_default().extend(key_lines);
                 continue;
             }
-            if !is_empty(&value) {
+            if restrictions::MERGED.contains(&known) && self.values.contains_key(known) && !is_empty(&value) {
+                fault = fault.or(self.continue_table(known, value, key_lines, origin).err());
+            } else if !is_empty(&value) {
                 self.warn_of_discarded_keys(known, &value, &origin);
                 self.values.insert(known, (value, origin));
                 self.key_lines.insert(known, key_lines);
@@ -414,7 +428,35 @@ impl RawConfig {
         fault.map_or(Ok(()), Err)
     }
 
-    /// A table replaces an earlier file's table as a whole. In `[access]`, each rule that it lacks then allows everybody.
+    /// Adds a later file's part to one of the [merged](restrictions::MERGED) tables.
+    fn continue_table(
+        &mut self,
+        key: &'static str,
+        value: toml::Value,
+        lines: Vec<KeyLines>,
+        origin: Origin,
+    ) -> Result<(), ConfigFault> {
+        let conflict = match (self.values.get_mut(key), value) {
+            (Some((toml::Value::Table(earlier), _)), toml::Value::Table(later)) => {
+                restrictions::merge(earlier, later, false)
+            }
+            _ => Some(Vec::new()),
+        };
+        let fault = conflict.map(|path| {
+            let inner = path.last().map_or("", String::as_str);
+            ConfigFault::Conflict {
+                origin: lines.first().map_or(origin, |lines| lines.origin(inner)),
+                key: [key.to_owned()].iter().chain(&path).cloned().collect::<Vec<_>>().join("."),
+                earlier: self.origin_inside(key, 0, &inner.to_lowercase()),
+            }
+        });
+        if let Some(first) = self.key_lines.get_mut(key).and_then(|each| each.first_mut()) {
+            lines.into_iter().for_each(|later| first.continue_with(later));
+        }
+        fault.map_or(Ok(()), Err)
+    }
+
+    /// Any other table replaces an earlier file's table as a whole.
     fn warn_of_discarded_keys(&mut self, key: &str, value: &toml::Value, origin: &Origin) {
         let (Some((toml::Value::Table(earlier), earlier_origin)), toml::Value::Table(table)) =
             (self.entry(key), value)

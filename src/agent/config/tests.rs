@@ -219,16 +219,18 @@ fn tokens_stay_required_until_a_restart() {
 #[test]
 fn table_that_discards_entries_of_an_earlier_file_causes_a_warning() {
     let mut raw = RawConfig::default();
-    for (name, text) in
-        [("a", "access.administer = [0]"), ("b", "access.administer = [1]"), ("c", "access.callers = [1]")]
-    {
+    for (name, text) in [
+        ("a", "dns_service_ttl.web = '1s'"),
+        ("b", "dns_service_ttl.web = '2s'"),
+        ("c", "dns_service_ttl.db = '1s'"),
+    ] {
         raw.add_text(Path::new(name), text).expect("valid");
     }
     let [remark] = &raw.remarks(&[])[..] else { panic!("expected one remark") };
     assert!(
         remark
             .to_string()
-            .starts_with("c:1: [access] replaces the whole table at b:1, and so discards administer")
+            .starts_with("c:1: [dns_service_ttl] replaces the whole table at b:1, and so discards web")
     );
 }
 

@@ -265,7 +265,7 @@ impl TokenFile {
         if let (Some(name), Some(toml::Value::Table(table))) = (self.name, value) {
             value = table.get(name.as_str());
         }
-        let is_unlisted = value.is_none() && (raw.value(key).is_some() || !raw.may_have_missed(&self.origin));
+        let is_unlisted = value.is_none() && !raw.may_have_missed(&self.origin);
         if is_unlisted {
             return Some(String::new());
         }
