@@ -8,7 +8,7 @@ use super::drains::is_drain;
 use super::original::{Directory, HostListing};
 use crate::client::Check;
 use crate::model::phrases::TTL_EXPIRED;
-use crate::model::{COPY_MARK, CheckStatus};
+use crate::model::{COPY_MARK, CheckStatus, shareable_output};
 use crate::registrar::RegistrarPlan;
 use crate::registrar::instance::{ReportedState, STATE_TTL, WantedInstance, default_port};
 use serde_json::{Value, json};
@@ -71,7 +71,11 @@ pub(super) fn plan<Source: Directory, Target: Directory>(
         {
             // A maintenance has its reason in the notes.
             let output = if check.output.is_empty() { &check.notes } else { &check.output };
-            add(check_id, &check.name, ReportedState::new(check.status, output));
+            add(
+                check_id,
+                &check.name,
+                ReportedState::new(check.status, shareable_output(output, check.status)),
+            );
         }
         if is_outdated {
             let state =

@@ -75,7 +75,7 @@ pub use member::{Incarnation, Member};
 pub use migration::{MIGRATION_CUT_OFF_MS, MIGRATION_MS_MAX, MigrationNotice};
 pub(crate) use node::JoinProgramStatus;
 pub use node::NodeRecord;
-pub use output::{OUTPUT_BYTES_MAX, captured_output, shorten_output, truncate_output};
+pub use output::{OUTPUT_BYTES_MAX, captured_output, shareable_output, shorten_output, truncate_output};
 pub use packed::{CheckText, PackedCheck, PackedEntry, PackedService, ServiceText};
 pub use pasted::syntax_error_cause;
 pub use port_checks::{

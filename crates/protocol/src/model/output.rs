@@ -14,6 +14,22 @@ pub fn truncate_output(output: &str) -> String {
     captured_output(&super::without_passwords(output), output.len() as u64, true, OUTPUT_BYTES_MAX)
 }
 
+/// The part of an output that may leave its host. A health page often shows more than was asked for, so the body of an HTTP
+/// response is shared only if it explains a failure. This goes by the text, so that it covers copies of Consul's checks too.
+pub fn shareable_output(output: &str, status: super::CheckStatus) -> &str {
+    const BODY: &str = " Output: ";
+    let Some((head, _)) = output.split_once(BODY).filter(|_| output.starts_with("HTTP ")) else {
+        return output;
+    };
+    // A check that needs several successes is not passing yet after the first one.
+    let is_success = head.split_once(": ").is_some_and(|(_, outcome)| outcome.starts_with('2'));
+    if is_success || status == super::CheckStatus::Passing {
+        &output[..head.len() + BODY.len()]
+    } else {
+        output
+    }
+}
+
 /// Like [`truncate_output`], for output of which the reader stored only the end: `kept` out of `total` bytes.
 /// `is_all` is false if reading stopped before the end of the output.
 pub fn captured_output(kept: &str, total: u64, is_all: bool, bytes_max: usize) -> String {
@@ -55,6 +71,26 @@ fn end_of(text: &str, bytes_max: usize) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::CheckStatus::{Critical, Passing, Warning};
+
+    #[test]
+    fn body_is_shared_only_if_it_explains_a_failure() {
+        let output = |outcome, body| format!("HTTP GET http://a:80/x: {outcome} Output: {body}");
+        for (outcome, status, is_shared) in [
+            ("200 OK", Passing, false),
+            ("204 No Content", Critical, false),
+            ("503 Service Unavailable", Passing, false),
+            ("503 Service Unavailable", Critical, true),
+            ("429 Too Many Requests", Warning, true),
+        ] {
+            let body = "a Output: b";
+            assert_eq!(
+                shareable_output(&output(outcome, body), status),
+                output(outcome, if is_shared { body } else { "" })
+            );
+        }
+        assert_eq!(shareable_output("disk: 20 % Output: fine", Passing), "disk: 20 % Output: fine");
+    }
 
     #[test]
     fn truncation_keeps_the_end_and_reports_the_original_size() {

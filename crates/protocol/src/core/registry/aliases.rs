@@ -216,6 +216,7 @@ impl Worst {
         self.any = true;
         let known = self.failing.as_ref().map_or(CheckStatus::Passing, |(status, _)| *status);
         if status > known {
+            let output = crate::model::shareable_output(output, status);
             self.failing = Some((status, format!("Aliased check {name:?} failing: {output}")));
         }
     }

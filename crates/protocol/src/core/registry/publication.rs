@@ -8,7 +8,7 @@ use crate::core::replica::catalog::Catalog;
 use crate::model::remote_drains::{DrainLedger, maintenance_id};
 use crate::model::{
     CheckId, CheckRecord, CheckStatus, Entry, EntryKey, Extensions, InstanceId, LocalCheck, ServiceRecord,
-    shorten_output, without_passwords,
+    shareable_output, shorten_output, without_passwords,
 };
 use crate::wire::large::{self, Split};
 use crate::wire::{crash_list, record, signature};
@@ -133,19 +133,30 @@ impl LocalRegistry {
     /// The current record of a check that is not passing, if other nodes have an older output of it.
     pub(super) fn newer_output(&self, id: &CheckId, catalog: &Catalog, cx: &Cx) -> Option<CheckRecord> {
         self.state().checks.get(id).filter(|check| check.status != CheckStatus::Passing)?;
-        let current = self.current_check(id, catalog, cx)?;
+        let current =
+            self.with_output(id, |check| shareable_output(&check.output, check.status), catalog, cx)?;
         let known = catalog.entry(cx.own.key(), &EntryKey::Check(id.clone()));
         matches!(known, Some((_, _, Entry::Check(known))) if known.output != current.output)
             .then_some(current)
     }
 
-    /// The published record of a check, but with its current output. A check that is reported as worse than it is keeps
-    /// the output from that time.
+    /// The published record of a check, but with its current output, for readers on this host.
     pub(crate) fn current_check(&self, id: &CheckId, catalog: &Catalog, cx: &Cx) -> Option<CheckRecord> {
+        self.with_output(id, |check| &check.output, catalog, cx)
+    }
+
+    /// A check that is reported as worse than it is keeps the output from that time.
+    fn with_output(
+        &self,
+        id: &CheckId,
+        output: fn(&LocalCheck) -> &str,
+        catalog: &Catalog,
+        cx: &Cx,
+    ) -> Option<CheckRecord> {
         let check = self.shown_check(id)?;
         let mut record = self.published_check(id, check, catalog, cx);
         if record.status == check.status {
-            record.output = check_record(id, check).output;
+            record.output = excerpt(output(check));
         }
         Some(record)
     }
@@ -214,6 +225,10 @@ pub(super) fn split(service: &ServiceRecord, config: &Config) -> Split {
     Split::new(service, config.max_record_bytes).unwrap_or_else(|_| Split::whole(service))
 }
 
+fn excerpt(output: &str) -> String {
+    shorten_output(&without_passwords(output), OUTPUT_BYTES_SPREAD)
+}
+
 pub(super) fn check_record(id: &CheckId, check: &LocalCheck) -> CheckRecord {
     let d = &check.definition;
     let shown = |text: &str| without_passwords(text).into_owned();
@@ -223,7 +238,7 @@ pub(super) fn check_record(id: &CheckId, check: &LocalCheck) -> CheckRecord {
         service_id: d.service_id.clone(),
         status: check.status,
         notes: shown(&d.notes),
-        output: shorten_output(&without_passwords(&check.output), OUTPUT_BYTES_SPREAD),
+        output: excerpt(shareable_output(&check.output, check.status)),
         kind: d.kind.as_str().to_owned(),
         interval: d.interval.clone(),
         timeout: d.timeout.clone(),
