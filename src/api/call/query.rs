@@ -31,6 +31,10 @@ impl QueryString {
         Self(url::form_urlencoded::parse(raw.as_bytes()).into_owned().collect())
     }
 
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|(name, _)| name.as_str())
+    }
+
     pub(crate) fn has(&self, name: &str) -> bool {
         self.0.iter().any(|(n, _)| n == name)
     }

@@ -9,6 +9,7 @@
 
 mod admission;
 pub(super) mod counts;
+mod parameters;
 mod recording;
 mod refusing;
 pub(super) mod routes;
@@ -111,6 +112,7 @@ async fn run(
     let undecodable = || Failure::bad(format!("{INVALID_PATH}: expected UTF-8 in percent-encoding"));
     let id = decode(route.id(uri.path()), false).ok_or_else(undecodable)?;
     let query = QueryString::parse(uri.query().unwrap_or(""))?;
+    parameters::check(route.path, &query)?;
     let lookup = match permission {
         Permission::Read => PendingLookup::begin(&app, (route.subject, &id), &query, (caller.peer, &headers)),
         _ => None,

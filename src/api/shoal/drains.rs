@@ -3,6 +3,7 @@
 use crate::api::access::Caller;
 use crate::api::call::Call;
 use crate::api::call::exchange::refused;
+use crate::api::call::query::check_datacenter;
 use crate::api::call::reply::{Failure, HandlerResult, json, with_warning};
 use crate::model::remote_drains::{DrainId, DrainState, ISSUED_MAX, RemoteDrain, TEXT_BYTES_MAX, is_derived};
 use crate::model::{Health, InstanceId, MemberStatus, NodeName, without_passwords};
@@ -37,6 +38,8 @@ fn reports<'a>(drains: impl Iterator<Item = (DrainId, &'a RemoteDrain)>) -> Vec<
 }
 
 pub(crate) async fn change(call: &Call) -> HandlerResult {
+    // A linked cluster may have a host of the same name.
+    check_datacenter(&call.query, &call.app.info.datacenter)?;
     let turn = call.app.within_timeout(call.app.drain_turn.lock()).await?;
     let view = call.app.view.load();
     let mut wanted = parse(call, &view)?;
