@@ -21,6 +21,8 @@ use tokio::process::{Child, Command};
 const POLL_EVERY: Duration = Duration::from_millis(5);
 /// Nothing listens there. Without any `SHOAL_SOCKET`, a command would use the default socket of the machine's real agent.
 const NO_AGENT: &str = "use.sandbox.exec";
+/// Likewise, because Consul's clients default to the real agent's port. Many of them accept no socket path and no port 0.
+const NO_HTTP_AGENT: &str = "127.0.0.1:1";
 
 pub(super) struct SandboxScript(Child);
 
@@ -31,6 +33,7 @@ impl SandboxScript {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["sandbox", "launch", "--"]).args(words);
         command.env(DIRECTORY_VARIABLE, &directory.path).env("SHOAL_SOCKET", directory.path.join(NO_AGENT));
+        command.env("CONSUL_HTTP_ADDR", NO_HTTP_AGENT);
         Ok(Self(command.spawn().context(NotStarted(words[0].clone()))?))
     }
 
