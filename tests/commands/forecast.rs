@@ -4,6 +4,7 @@ use crate::support::{Agent, Place, finish, shoal};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
+use shoal_protocol::model::KeyMaterial;
 use std::fs;
 
 /// The alternatives for each part of the file. The last one keeps the agent from starting, if `TAKEN` is a used address.
@@ -137,6 +138,20 @@ fn config_check_names_a_missing_template_and_a_damaged_state() {
     assert!(check.out.contains("unreadable"), "{}", check.out);
 }
 
+fn key_id(file: &str) -> Value {
+    let key = KeyMaterial::parse(fs::read_to_string(file).expect("is there").trim()).expect("is a key");
+    key.id().to_string().into()
+}
+
+fn accepted_keys(agent: &Agent) -> Vec<Value> {
+    agent.get("/v1/shoal/keyring").json()["keys"]
+        .as_array()
+        .expect("is a list")
+        .iter()
+        .map(|key| key["id"].clone())
+        .collect()
+}
+
 #[test]
 fn putting_the_right_key_file_back_removes_the_wrong_key() {
     let place = Place::new();
@@ -148,15 +163,12 @@ fn putting_the_right_key_file_back_removes_the_wrong_key() {
     let agent = place.start("one", &["--key-file", &file]);
     let socket = agent.socket().display().to_string();
 
-    for (source, warning, keys) in
-        [(&wrong, "unrelated", 2), (&wrong, "", 2), (&right, "no longer accepts", 1)]
-    {
+    for source in [&wrong, &wrong, &right] {
         fs::copy(source, &file).unwrap();
         let reload = finish(&["reload", "--socket", &socket].map(str::to_owned));
 
-        assert!(reload.err.contains(warning), "{}", reload.err);
-        let list = finish(&["keyring", "list", "--socket", &socket].map(str::to_owned)).out;
-        assert_eq!(list.lines().count(), 1 + keys, "{list}");
+        assert_eq!(reload.code, Some(0), "{}", reload.err);
+        assert_eq!(accepted_keys(&agent), [key_id(source)]);
     }
 }
 
@@ -176,7 +188,7 @@ fn reload_responds_only_once_its_changes_are_visible() {
 
         assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
 
-        assert_eq!(agent.get("/v1/shoal/keyring").json()["keys"].as_array().unwrap().len(), 2);
+        assert_eq!(accepted_keys(&agent), [key_id(&key)]);
         assert_eq!(agent.get("/v1/shoal/members").json()[0]["tags"]["round"], round.to_string());
     }
 }

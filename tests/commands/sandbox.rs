@@ -207,11 +207,11 @@ async fn wait_fails_while_the_agent_refuses_callers() {
 
 #[test]
 fn script_cannot_reach_the_agent_outside() {
-    let script = r#"test "$SHOAL_SOCKET" != /outside.sock && "$0" members"#;
+    let script = r#"test "$SHOAL_SOCKET $CONSUL_HTTP_ADDR" = "$SANDBOX_DIRECTORY/use.sandbox.exec 127.0.0.1:1" && "$0" members"#;
     let mut command = Command::new(SHOAL);
     command
         .args(["sandbox", "--hosts=1", "--", "sh", "-c", script, SHOAL])
-        .env("SHOAL_SOCKET", "/outside.sock");
+        .envs([("SHOAL_SOCKET", "/outside.sock"), ("CONSUL_HTTP_ADDR", "unix:///outside.sock")]);
 
     let output = command.output().unwrap();
 

@@ -9,6 +9,7 @@ mod campaign;
 mod fuzz_corpus;
 mod hostile;
 mod insider;
+mod key_files;
 mod keyring;
 mod moving;
 mod privileges;

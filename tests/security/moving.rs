@@ -7,12 +7,12 @@ use std::os::unix::fs::PermissionsExt;
 
 const DEADLINE: &str = "former_until = 2100-01-01T00:00:00Z";
 
-fn key(byte: u8) -> KeyMaterial {
+pub(crate) fn key(byte: u8) -> KeyMaterial {
     KeyMaterial::from_bytes([byte; 32])
 }
 
 /// Writes a key file, and returns its path.
-fn key_file(place: &Place, byte: u8) -> String {
+pub(crate) fn key_file(place: &Place, byte: u8) -> String {
     let path = place.path(&format!("key-{byte}"));
     fs::write(&path, key(byte).to_base64()).expect("is written");
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("the file is ours");
@@ -20,27 +20,27 @@ fn key_file(place: &Place, byte: u8) -> String {
 }
 
 /// Starts an agent with these lines in its configuration, at the address of its last run if there was one.
-fn start(place: &Place, node: &str, last: Option<Agent>, lines: &[&str]) -> Agent {
+pub(crate) fn start(place: &Place, node: &str, last: Option<Agent>, lines: &[&str]) -> Agent {
     let gossip = last.as_ref().map_or("127.0.0.1:0".to_owned(), Agent::gossip);
     last.into_iter().for_each(Agent::kill);
     fs::write(place.path("agent.toml"), lines.join("\n")).expect("is written");
     place.start_at(node, &gossip, &["--config", &place.path("agent.toml").display().to_string()])
 }
 
-fn keyed(place: &Place, byte: u8) -> String {
+pub(crate) fn keyed(place: &Place, byte: u8) -> String {
     format!("key_file = {:?}", key_file(place, byte))
 }
 
-fn joins(agent: &Agent) -> String {
+pub(crate) fn joins(agent: &Agent) -> String {
     format!("join = [{:?}]", agent.gossip())
 }
 
-fn run(agent: &Agent, args: &[&str]) -> support::Finished {
+pub(crate) fn run(agent: &Agent, args: &[&str]) -> support::Finished {
     let socket = ["--socket".to_owned(), agent.socket().display().to_string()];
     support::finish(&args.iter().map(|arg| (*arg).to_owned()).chain(socket).collect::<Vec<_>>())
 }
 
-fn until_members(agent: &Agent, expected: &[(&str, &str)]) {
+pub(crate) fn until_members(agent: &Agent, expected: &[(&str, &str)]) {
     agent.get_until("/v1/shoal/members", |members| {
         let all = members.as_array().into_iter().flatten();
         let mut found: Vec<_> = all.filter_map(|it| it["name"].as_str().zip(it["status"].as_str())).collect();
@@ -49,7 +49,7 @@ fn until_members(agent: &Agent, expected: &[(&str, &str)]) {
     });
 }
 
-fn key_ids(agent: &Agent) -> Vec<serde_json::Value> {
+pub(crate) fn key_ids(agent: &Agent) -> Vec<serde_json::Value> {
     agent.get("/v1/shoal/keyring").json()["keys"]
         .as_array()
         .into_iter()

@@ -47,6 +47,46 @@ fn send(address: &str, secret: &str, line: &str) -> Answer {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn agents_own_user_steers_over_loopback_but_only_through_an_open_socket() {
+    let place = Place::new();
+    let agent = start(&place, "");
+    let line = "PUT /v1/agent/maintenance?enable=true";
+    // The kernel reports user 0 for a closed socket. The pause lets it be closed by the time that the agent asks.
+    agent.signal(nix::sys::signal::Signal::SIGSTOP);
+    drop(open(address(&agent, "http"), "", line));
+    let half_closed = open(address(&agent, "http"), "", line);
+    half_closed.shutdown(std::net::Shutdown::Write).unwrap();
+    agent.signal(nix::sys::signal::Signal::SIGCONT);
+    std::io::copy(&mut &half_closed, &mut std::io::sink()).unwrap();
+    let is_drained = || agent.get("/v1/agent/checks").json().get("_node_maintenance").is_some();
+    assert!(!is_drained());
+
+    assert_eq!(send(address(&agent, "http"), "", line).status, 200);
+    assert!(is_drained());
+}
+
+#[test]
+fn body_of_a_passing_http_check_stays_on_its_host() {
+    let places = [Place::new(), Place::new()];
+    let server = ScriptedServer::start(|seen| match seen.line.as_str() {
+        "GET /good" => Some((200, "private".to_owned())),
+        _ => Some((500, "disk full".to_owned())),
+    });
+    let owner = places[0].start("owner", &[]);
+    let other = places[1].start("other", &["--join", &owner.gossip()]);
+    let check =
+        |path| json!({"CheckID": path, "HTTP": format!("http://{}/{path}", server.addr), "Interval": "1s"});
+    let service = json!({"Name": "web", "Checks": [check("good"), check("bad")]});
+    assert_eq!(owner.put("/v1/agent/service/register", &service.to_string()).status, 200);
+
+    let has_results =
+        |checks: &Value| ["200 OK", "disk full"].iter().all(|text| checks.to_string().contains(text));
+    assert!(!other.get_until("/v1/health/checks/web", has_results).to_string().contains("private"));
+    assert!(owner.get("/v1/agent/checks").body.contains("private"));
+}
+
+#[test]
 fn revoked_secret_loses_its_open_stream_and_the_other_keeps_it() {
     let place = Place::new();
     let file = token(&place, "viewer", &format!("{OLD}\n{NEW}"));
