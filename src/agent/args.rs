@@ -85,7 +85,7 @@ pub struct AgentArgs {
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
 
-    /// Allow unencrypted gossip on an address that other hosts can reach [env: SHOAL_ALLOW_PLAINTEXT=]
+    /// Allow unencrypted gossip with other hosts, and with other users of this host [env: SHOAL_ALLOW_PLAINTEXT=]
     #[arg(long)]
     pub allow_plaintext: bool,
 

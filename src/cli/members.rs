@@ -110,7 +110,8 @@ pub struct Join {
     addresses: Vec<String>,
 
     /// Instead of joining, stop waiting for hosts that have not responded since the agent started.
-    /// Lookups of their services then return no instances instead of failing
+    /// Lookups of their services then return no instances instead of failing, and a switch to a new key file goes ahead
+    /// without them
     #[arg(long, conflicts_with = "addresses")]
     stop_waiting: bool,
 

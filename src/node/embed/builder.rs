@@ -125,7 +125,7 @@ impl Builder {
         self
     }
 
-    /// Allows gossip without a key to leave this host. Others in the network can then read and forge it.
+    /// Allows gossip without a key with other hosts and other users of this host. They can then read and forge it.
     pub fn allow_plaintext(mut self) -> Self {
         self.allow_plaintext = true;
         self
