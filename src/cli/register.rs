@@ -86,8 +86,8 @@ pub(super) async fn register(args: Register, output: &mut Output<'_>) -> Result<
     let registration = client.register(service).await?;
     place.print_notes(registration.id(), &args.name, known.as_ref(), output);
     if !output.is_quiet() {
- print_warning(&client, output);
-}
+        print_warning(&client, output);
+    }
     if output.is_json() {
         let first =
             if bare || args.check_ttl.is_some() { CheckStatus::Passing } else { CheckStatus::Critical };
