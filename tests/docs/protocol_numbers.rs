@@ -10,10 +10,14 @@ use std::fs;
 const NUMBER_WORDS: [&str; 12] =
     ["one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven", "twelve"];
 
-/// The value of a constant. A duration is in seconds.
+/// The value of a constant, or the number of a frame if `name` is in quotes. A duration is in seconds.
 fn constant(file: &str, name: &str) -> Result<f64, String> {
     let source = fs::read_to_string(root().join(file)).map_err(|error| error.to_string())?;
-    let definition = format!(r"const {name}: [^=]+=\s*(?:Duration::from_(secs|millis)\()?([0-9_.]+)\)?;");
+    let definition = if name.starts_with('"') {
+        format!(r"(\s)([0-9]+) {name}")
+    } else {
+        format!(r"const {name}: [^=]+=\s*(?:Duration::from_(secs|millis)\()?([0-9_.]+)\)?;")
+    };
     let found =
         Regex::new(&definition).expect("is valid").captures(&source).ok_or("expected a literal value")?;
     let value: f64 = found[2].replace('_', "").parse().map_err(|_| "expected a number")?;

@@ -59,7 +59,7 @@ pub(crate) struct Saved {
     pub(crate) node: String,
     /// The ids of services that definition files define, which of them are suspended ([`suspended`]), and facts about
     /// the run ([`run_items`]).
-    services_from_files: Vec<String>,
+    pub(super) services_from_files: Vec<String>,
     /// The ids of checks that definition files define, and limits of output ([`LIMIT`]).
     checks_from_files: Vec<String>,
 }

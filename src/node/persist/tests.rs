@@ -485,7 +485,10 @@ fn removed_instance_of_a_definition_file_stays_so_after_a_restart() {
 #[test]
 fn format_version_2_is_unchanged() {
     // If this fails, a type in `saved` has changed: raise the format version and keep reading the old one.
-    let file = format::encode(&saved_with(3)).expect("encodes");
+    let mut saved = saved_with(3);
+    // The pinned file has no marks. Another test pins their bytes.
+    saved.services_from_files.clear();
+    let file = format::encode(&saved).expect("encodes");
     let digest = xxhash_rust::xxh3::xxh3_64(&file);
     assert_eq!((file.len(), digest), (FORMAT_2_BYTES, FORMAT_2_DIGEST));
 }

@@ -465,7 +465,6 @@ impl Pool {
         let Some((side, _)) = self.members.get(&owner) else { return };
         let other = if *side == self.own { &self.remote } else { &self.own };
         let about = if matches!(key, LinkedKey::Wanted(..)) { other } else { side };
-        // A silence is only reported within a cluster.
         let is_internal = matches!(key, LinkedKey::Silence(_));
         if is_internal || key.cluster() != Some(about) || (*side != self.own && *side != self.remote) {
             self.refused += 1;

@@ -6,6 +6,7 @@
 mod dispatch;
 mod inspection;
 mod interface;
+pub(super) mod unsaved;
 
 use super::callers::CallerSurveys;
 use super::config::Config;

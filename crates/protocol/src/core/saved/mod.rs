@@ -8,10 +8,9 @@
 //! [`UnsavedChanges`] turns the agent's events into [`SavedRecord`]s, and [`RestoredCatalog`] replays them. The caller has the
 //! file, and decides whether it can be trusted.
 
-mod changes;
 mod ports;
 
-pub use changes::{UnsavedChanges, UnsavedEntry};
+pub use super::agent::unsaved::{UnsavedChanges, UnsavedEntry};
 pub(super) use ports::SavedPorts;
 
 use super::replica::catalog::Owner;

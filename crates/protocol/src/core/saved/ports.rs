@@ -17,7 +17,7 @@ pub(crate) struct SavedPorts {
 }
 
 impl SavedPorts {
-    pub(super) fn notes(&self) -> Vec<PackedEntry> {
+    pub(in crate::core) fn notes(&self) -> Vec<PackedEntry> {
         let mut ids = Vec::new();
         if self.is_reached {
             ids.push(REACHED.to_owned());

@@ -1,8 +1,8 @@
 //! Collects what the saved catalog lacks. Its work follows the changes: it shares entries, and leaves their encoding to the
 //! thread that writes them.
 
-use super::{SavedMember, SavedRecord};
-use crate::core::Agent;
+use super::Agent;
+use crate::core::saved::{SavedMember, SavedRecord};
 use crate::model::{EntryKey, Generation, Instant, NodeKey, PackedEntry, Version};
 use crate::wire::frame::{Body, Item};
 use crate::wire::record;
