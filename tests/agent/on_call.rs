@@ -40,11 +40,11 @@ fn warning_reaches_the_command_and_stays_in_the_doctor_while_it_holds() {
     let place = Place::new();
     let dir = place.path("config");
     std::fs::create_dir(&dir).unwrap();
-    std::fs::write(dir.join("site.toml"), "[access]\nadminister = ['*']").unwrap();
+    std::fs::write(dir.join("site.toml"), "[dns_service_ttl]\nweb = '1s'").unwrap();
     let agent = place.start("a", &["--config-dir", &dir.display().to_string(), "--dns", "127.0.0.1:0"]);
     let misspelt = "[[service]]\nname = 'pg'\nmeta = { shoal-single-writer = 'True' }";
     for (file, change, undo, says) in [
-        ("[access.register]\n'*' = ['*']", "reload", "reload", "team.toml"),
+        ("[dns_service_ttl]\ndb = '1s'", "reload", "reload", "team.toml"),
         (misspelt, "reload", "reload", "shoal-single-writer is ignored"),
         ("[[service]", "reload", "reload", "team.toml"),
         (

@@ -45,7 +45,8 @@ struct SickHost {
 impl SickHost {
     fn start() -> Self {
         let (place, peer_place) = (Place::new(), Place::new());
-        let peer = peer_place.start("peer", &[]);
+        // Under root, the two agents have different users.
+        let peer = peer_place.start("peer", &["--allow-plaintext"]);
         let manager = UnixDatagram::bind(place.path("notify")).unwrap();
         manager.set_nonblocking(true).unwrap();
         fs::write(place.path("agent.toml"), "").unwrap();
@@ -59,7 +60,8 @@ impl SickHost {
         command.env_clear().env("NOTIFY_SOCKET", place.path("notify")).env("WATCHDOG_USEC", "100000");
         let mut flags = place.flags("sick");
         flags.extend(
-            ["--config=agent.toml", "--enable-script-checks", "--join", &peer.gossip()].map(str::to_owned),
+            ["--config=agent.toml", "--enable-script-checks", "--allow-plaintext", "--join", &peer.gossip()]
+                .map(str::to_owned),
         );
         let agent = Agent::start(command, &flags, place.path("log"));
         peer.get_until("/v1/catalog/nodes", |nodes| nodes[1].is_object());

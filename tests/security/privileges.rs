@@ -81,7 +81,7 @@ fn body_of_a_passing_http_check_stays_on_its_host() {
     assert_eq!(owner.put("/v1/agent/service/register", &service.to_string()).status, 200);
 
     let has_results =
-        |checks: &Value| ["200 OK", "disk full"].iter().all(|text| checks.to_string().contains(text));
+        |checks: &Value| ["good: 200", "disk full"].iter().all(|text| checks.to_string().contains(text));
     assert!(!other.get_until("/v1/health/checks/web", has_results).to_string().contains("private"));
     assert!(owner.get("/v1/agent/checks").body.contains("private"));
 }
