@@ -142,8 +142,8 @@ pub(super) fn unused_file(
              so new hosts with that file cannot join it"
         ),
         remedy: format!(
-            "to switch this cluster to key {first}, {next} (docs/keys.md); to move to a cluster that uses key {first}, check \
-             `cluster`, and put only hosts of that cluster in `join`; if the key file is wrong, correct it and restart the agent; to start a new cluster, {}",
+            "if the key file is wrong, correct it and restart the agent; to switch this cluster to key {first}, {next} (docs/keys.md); to move to a cluster that uses key {first}, check \
+             `cluster`, and put only hosts of that cluster in `join`; to start a new cluster, {}",
             setting_aside(data_dir)
         ),
     })

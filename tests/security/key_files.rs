@@ -62,6 +62,31 @@ fn rolling_restart_onto_a_new_key_file_keeps_lookups_and_drains_and_locks_the_ol
 }
 
 #[test]
+fn host_that_has_followed_a_new_seed_meets_its_former_cluster_again_after_the_rollout() {
+    let places = [Place::new(), Place::new(), Place::new(), Place::new()];
+    let first = start(&places[0], "n1", None, &[&keyed(&places[0], 1)]);
+    let [second, early] =
+        [1, 2].map(|at| start(&places[at], HOSTS[at], None, &[&keyed(&places[at], 1), &joins(&first)]));
+    for agent in [&first, &second, &early] {
+        until_members(agent, &[("n1", "alive"), ("n2", "alive"), ("n3", "alive")]);
+        assert_eq!(run(agent, &["register", "web", "80"]).code, Some(0));
+    }
+    let seed = start(&places[3], "n4", None, &[&keyed(&places[3], 2), &joins(&first)]);
+    let early = start(&places[2], "n3", Some(early), &[&keyed(&places[2], 2), &joins(&seed)]);
+    until_members(&first, &[("n1", "alive"), ("n2", "alive"), ("n3", "left")]);
+
+    let first = start(&places[0], "n1", Some(first), &[&keyed(&places[0], 2), &joins(&second)]);
+    let second = start(&places[1], "n2", Some(second), &[&keyed(&places[1], 2), &joins(&first)]);
+    poll(PATIENCE, || (key_ids(&first) == [key(2).id().to_string()]).then_some(())).expect("switches");
+    assert_eq!(run(&first, &["join", &seed.gossip()]).code, Some(0));
+
+    for agent in [&first, &second, &early] {
+        until_members(agent, &[("n1", "alive"), ("n2", "alive"), ("n3", "alive"), ("n4", "alive")]);
+        poll(PATIENCE, || (usable(agent) == HOSTS[..3]).then_some(())).expect("has all instances");
+    }
+}
+
+#[test]
 fn reload_with_an_unrelated_key_file_fails_but_revokes_tokens() {
     let places = [Place::new(), Place::new()];
     let token = places[0].path("token");

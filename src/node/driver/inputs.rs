@@ -190,8 +190,8 @@ impl Driver {
             former_key = %switch.keyring.primary().id(),
             "a member uses the keys of the key file; this agent switches to them, and sets its saved keyring aside"
         );
-        let (identity, config) = (self.agent.identity().clone(), self.agent.config().clone());
-        let farewell = Farewell::new(identity, config, switch.address_book, Some(switch.keyring), now);
+        let config = self.agent.config().clone();
+        let farewell = Farewell::new(switch.leaver, config, switch.address_book, Some(switch.keyring), now);
         self.gateway.begin_farewell(farewell);
         // The view is empty again, so readers wait as they do after a start.
         self.reporter.set_catalog_state(self.agent.catalog_state(), &self.agent, now);

@@ -579,6 +579,36 @@ fn rotation_to_the_key_file_survives_restarts_and_new_hosts_and_never_sends_the_
 }
 
 #[test]
+fn reinstalled_member_draws_nobody_out_of_a_rollout_and_returns_after_it() {
+    for seed in shoal_testkit::seeds(0..40) {
+        let mut world = TwoClusters::new(seed);
+        world.with(LISTENER, Agent::leave);
+        world.pass(3);
+        let (old, new) = world.replace_key_file();
+        let reinstalled_at = world.rng.random_range(0..2);
+        for (step, n) in [3, 1].into_iter().enumerate() {
+            if step == reinstalled_at {
+                world.hosts.insert(5, MovingHost::default());
+                world.start(5);
+                let seconds = world.rng.random_range(1..30);
+                world.pass(seconds);
+            }
+            assert!([1, 3].iter().all(|n| world.keys_of(*n) == [old]), "seed {seed}: too early");
+            world.start(n);
+            world.pass(3);
+        }
+        let generations = STAFF.map(|n| world.agent(n).identity().generation);
+        world.pass(90);
+        assert!(STAFF.iter().all(|n| world.keys_of(*n) == [new]) && world.staff_is_together(), "seed {seed}");
+        assert_eq!(
+            [1, 3].map(|n| world.agent(n).identity().generation),
+            generations[..2],
+            "seed {seed}: a move"
+        );
+    }
+}
+
+#[test]
 fn minority_never_rotates_to_its_key_file_until_an_operator_says_so() {
     for survivors in [&[1][..], &[1, 3]] {
         let mut world = TwoClusters::new(0);

@@ -66,6 +66,8 @@ pub struct Agent {
 pub struct KeySwitch {
     /// The member that responded to the keys of the file.
     pub responder: SocketAddr,
+    /// As whom this node leaves its former cluster.
+    pub leaver: Identity,
     /// The keyring before.
     pub keyring: Keyring,
     /// The addresses that the agent knew before.
@@ -162,9 +164,13 @@ impl Agent {
     pub fn switch_keys(&mut self, now: Instant) -> Option<KeySwitch> {
         let found = self.cx.own.serves_host().then(|| self.keys.take_found())??;
         let (responder, ring, mut rng) = (found.responder, found.keyring, StdRng::from_seed(found.secret));
-        // The members may know this node's last run, if they are those of the same cluster.
-        let identity =
-            Identity { generation: Generation(self.cx.own.generation().0 + 1), ..self.identity().clone() };
+        // The members may know this node's last run, if they are those of the same cluster. The former cluster may also switch
+        // to these keys later, so the new generation must outrank the one in which this node leaves it.
+        let later = |runs| Identity {
+            generation: Generation(self.cx.own.generation().0 + runs),
+            ..self.identity().clone()
+        };
+        let (leaver, identity) = (later(1), later(2));
         let (config, local, seal) =
             (self.cx.config.clone(), self.local().clone(), Some((ring.clone(), rng.random())));
         let new = Self::build(identity, config, local, vec![responder], seal, rng.random(), now);
@@ -198,8 +204,12 @@ impl Agent {
         );
         self.restore_drains(&old.drains.ledger().brought_by(own), now);
         self.cx.out.emit(Event::KeyringChanged);
-        let switch =
-            KeySwitch { responder, keyring: old.keyring()?.clone(), address_book: old.address_book() };
+        let switch = KeySwitch {
+            responder,
+            leaver,
+            keyring: old.keyring()?.clone(),
+            address_book: old.address_book(),
+        };
         self.cx.out.stats = old.cx.out.stats;
         Some(switch)
     }

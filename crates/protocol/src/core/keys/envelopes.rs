@@ -258,11 +258,11 @@ impl Keys {
         // A member that has both keyrings is in the middle of a rotation, and will send the new key by itself.
         let shares_keyring =
             || cluster.keys_at(from).is_some_and(|keys| self.ids().iter().any(|id| keys.contains(id)));
-        if let KeySearchFinding::Response { has_join_token } = finding
+        if let KeySearchFinding::Response(response) = finding
             && !shares_keyring()
             && let Some(key_search) = &mut self.key_search
         {
-            key_search.handle_response(from, has_join_token, now);
+            key_search.handle_response(from, response, now);
         }
         finding != KeySearchFinding::Unrelated
     }

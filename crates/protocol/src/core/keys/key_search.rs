@@ -4,11 +4,13 @@
 //! waiting agent sends such requests too, but never responds to one. So anything else that arrives under these keys comes
 //! from a member that really uses them.
 //!
-//! If the responder is a former fellow member, the cluster has changed its key without this host, and the agent follows at once.
-//! A stranger's response is no such reason: a new host that boots during the rollout of a key file responds too, and would draw
-//! the agent out of a working cluster. So each round weighs the responses to the round before. The agent switches if the
-//! responders outnumber the members that it would leave, or if its own `join` leads to a responder and to none of those members.
+//! If the responder is a former fellow member whose keyring has a past, the cluster has changed its key without this host, and
+//! the agent follows at once. Any other response is no such reason: a host that is new or reinstalled during the rollout of a key
+//! file responds too, with nothing but that file in its keyring, and would draw the agent out of a working cluster. So each round
+//! weighs the responses to the round before. The agent switches if the responders outnumber the members that it would leave, or if
+//! its own `join` leads to a responder and to none of those members.
 
+use super::keyring::Keyring;
 use crate::core::Outgoing;
 use crate::model::{Instant, KeyMaterial};
 use crate::wire::datagram::{self, Frames};
@@ -31,7 +33,13 @@ const RESPONDERS_MAX: usize = 256;
 /// An agent that has just started knows no members. They get this long to respond, which is enough for three requests.
 const HEAD_START: Duration = Duration::from_millis(1_500);
 /// Marks the requests to join addresses. A reply repeats it, even if it comes from another address.
-const JOIN_TOKEN: Frame = Frame::JoinToken(Digest(1));
+const JOIN_MARK: Digest = Digest(1);
+const JOIN_TOKEN: Frame = Frame::JoinToken(JOIN_MARK);
+
+/// Whether a join request with this token comes from a key search. Any other request has an unpredictable token.
+pub(crate) fn is_key_search(token: Option<Digest>) -> bool {
+    token.is_none_or(|token| token == JOIN_MARK)
+}
 
 /// Whom a round asks, and what the agent would give up by switching.
 #[derive(Debug, Default)]
@@ -61,8 +69,8 @@ pub(crate) struct KeySearch {
     decides_from: Instant,
     /// The join addresses of this round.
     join: Vec<SocketAddr>,
-    /// The responders of this round, and whether `join` led to them.
-    responders: BTreeMap<SocketAddr, bool>,
+    /// The responders of this round.
+    responders: BTreeMap<SocketAddr, KeyResponse>,
     /// The number of responders in the round before.
     responded: usize,
     may_switch: bool,
@@ -78,7 +86,16 @@ pub(crate) enum KeySearchFinding {
     /// It asks to join.
     Request,
     /// Its sender uses these keys.
-    Response { has_join_token: bool },
+    Response(KeyResponse),
+}
+
+/// What a host that uses the awaited keys has revealed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct KeyResponse {
+    /// `join` has led to it.
+    is_from_join: bool,
+    /// Its keyring is more than the key file, so its cluster has changed keys.
+    has_changed_keys: bool,
 }
 
 impl KeySearch {
@@ -127,12 +144,14 @@ impl KeySearch {
         self.fellows.insert(addr);
     }
 
-    pub(crate) fn handle_response(&mut self, from: SocketAddr, has_join_token: bool, now: Instant) {
-        if self.may_switch || self.fellows.contains(&from) {
+    pub(crate) fn handle_response(&mut self, from: SocketAddr, response: KeyResponse, now: Instant) {
+        if self.may_switch || (response.has_changed_keys && self.fellows.contains(&from)) {
             self.responder = Some(from);
         }
         if self.responders.len() < RESPONDERS_MAX {
-            *self.responders.entry(from).or_default() |= has_join_token || self.join.contains(&from);
+            let known = self.responders.entry(from).or_default();
+            known.is_from_join |= response.is_from_join || self.join.contains(&from);
+            known.has_changed_keys |= response.has_changed_keys;
         }
         if self.responders.len() > self.responded || now < self.decides_from {
             self.due = self.due.min(self.decides_from.max(now + PAUSE_MIN));
@@ -152,8 +171,12 @@ impl KeySearch {
     /// Ends a round, and sends `request` to the addresses of the next one and to the callers.
     pub(crate) fn ask(&mut self, round: KeySearchRound, request: &Frame, max: usize, now: Instant) {
         let responders = std::mem::take(&mut self.responders);
-        let is_move = !round.joins_members && responders.values().any(|is_from_join| *is_from_join);
-        let has_fellow = round.failed.iter().any(|addr| responders.contains_key(addr));
+        let is_move = !round.joins_members && responders.values().any(|response| response.is_from_join);
+        let has_fellow = round
+            .failed
+            .iter()
+            .filter_map(|addr| responders.get(addr))
+            .any(|response| response.has_changed_keys);
         self.may_switch =
             has_fellow || (now >= self.decides_from && (is_move || responders.len() > round.members));
         (self.responded, self.join) = (responders.len(), round.join);
@@ -191,9 +214,15 @@ impl KeySearch {
             return KeySearchFinding::Unrelated;
         }
         if !matches!(Frames::new(&body).next(), Some(Ok(Frame::Join(_)))) {
-            return KeySearchFinding::Response {
-                has_join_token: Frames::new(&body).flatten().any(|frame| frame == JOIN_TOKEN),
-            };
+            let mut response = KeyResponse::default();
+            for frame in Frames::new(&body).flatten() {
+                response.is_from_join |= frame == JOIN_TOKEN;
+                if let Frame::KeyringDigest(Digest(digest)) = frame {
+                    let fresh = [Keyring::new(&self.keys), Keyring::joining(&self.keys)];
+                    response.has_changed_keys = fresh.iter().flatten().all(|ring| ring.digest() != digest);
+                }
+            }
+            return KeySearchFinding::Response(response);
         }
         if !self.callers.contains(&from) {
             self.callers.truncate(CALLERS_MAX - 1);

@@ -17,7 +17,7 @@ mod tests;
 pub(crate) mod transition;
 
 pub(crate) use envelopes::KeyEvidence;
-pub(crate) use key_search::KeySearchRound;
+pub(crate) use key_search::{KeySearchRound, is_key_search};
 
 use crate::core::context::Cx;
 use crate::core::deadline::{AgentTimer, earliest};

@@ -8,7 +8,7 @@ use super::{CatalogBootstrap, Ending, Lifecycle, LowerParts, SearchInput, end_si
 use crate::core::context::Cx;
 use crate::core::dissemination::NewRumour;
 use crate::core::event::Event;
-use crate::core::keys::{KeyEvidence, KeySearchRound, Keys};
+use crate::core::keys::{KeyEvidence, KeySearchRound, Keys, is_key_search};
 use crate::core::members::{MemberList, Peers};
 use crate::core::transport::JoinSender;
 use crate::model::{Instant, JoinProgramStatus, NodeKey};
@@ -446,6 +446,11 @@ impl Lifecycle {
     ) {
         if !lower.transport.is_within_rate(sender, cx) {
             return;
+        }
+        if is_key_search(sender.token)
+            && let Some(digest) = lower.keys.digest_frame()
+        {
+            sender.answer(digest, cx);
         }
         if cx.own.is_displaced() {
             return refer_elsewhere(sender, lower, cx);
