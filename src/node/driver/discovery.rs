@@ -139,6 +139,7 @@ impl Discovery {
         match dropped.map(|sender| sender.why) {
             Some("unknown_key" | "forged") => "it encrypts its datagrams with another key".to_owned(),
             Some("unsealed") => "it does not encrypt its datagrams, but this agent does".to_owned(),
+            Some("other_user") => "it belongs to another user, and an agent without a key gossips only with its own user".to_owned(),
             Some("other_cluster") => "it belongs to another cluster".to_owned(),
             Some("name_taken") | None if undelivered == Some(DeliveryFailure::PortClosed) => {
                 "the network reports that no process listens there".to_owned()

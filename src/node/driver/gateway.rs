@@ -11,7 +11,7 @@ use crate::node::host::OwnAliases;
 use crate::node::joining::farewell::Farewell;
 use crate::node::links::NodeLinks;
 use crate::node::net::interference::Interference;
-use crate::node::net::own_user::OwnUserFilter;
+use crate::node::net::own_user::{OwnUserFilter, Recipient};
 use crate::node::net::send_refusals::SendRefusals;
 use crate::node::net::udp::{GatewaySocket, SocketStats};
 use crate::node::{StartError, reporting::host_diagnostics};
@@ -134,11 +134,16 @@ impl Gateway {
     pub(super) fn flush(&mut self, agent: &mut Agent, now: Instant) {
         while let Some(out) = self.poll_datagram(agent) {
             tracing::trace!(to = %out.to, bytes = out.bytes.len(), "sent a datagram");
-            let is_withheld = match &mut self.own_user {
-                Some(Ok(filter)) => datagram::is_plain(&out.bytes) && !filter.sends_to(out.to, now),
-                Some(Err(_)) | None => false,
+            let recipient = match &mut self.own_user {
+                Some(Ok(filter)) if datagram::is_plain(&out.bytes) => filter.recipient(out.to, now),
+                Some(_) | None => Recipient::OwnUserOrNobody,
             };
-            if !is_withheld && self.interference.as_ref().is_none_or(|i| i.lets_out(out.to, out.bytes.len()))
+            // The other agent never responds, so this is the only way for the doctor to learn the cause.
+            if recipient != Recipient::OwnUserOrNobody {
+                agent.handle_other_user(out.to, now);
+            }
+            if recipient != Recipient::Successor
+                && self.interference.as_ref().is_none_or(|i| i.lets_out(out.to, out.bytes.len()))
             {
                 self.refusals.note(out.to, self.socket.send(out.to, &out.bytes).as_ref(), now);
             }

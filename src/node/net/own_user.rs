@@ -25,6 +25,16 @@ enum AddressState {
     Gone,
 }
 
+/// Who has the socket at the destination of a datagram.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum Recipient {
+    OwnUserOrNobody,
+    /// The address was never a member's, so it gets only join requests. They let its agent report the refusal too.
+    OtherUser,
+    /// Another user has taken a member's address, and must not get that member's gossip.
+    Successor,
+}
+
 /// Decides which addresses belong to the agent's own user.
 #[derive(Debug)]
 pub(in crate::node) struct OwnUserFilter {
@@ -54,16 +64,16 @@ impl OwnUserFilter {
         is_accepted
     }
 
-    /// Whether a plain datagram may be sent to `to`. Another user who takes a member's address must not get that member's
-    /// gossip. An address that was never a member's gets only join requests, which let its agent report the refusal too.
-    pub(in crate::node) fn sends_to(&mut self, to: SocketAddr, now: Instant) -> bool {
+    /// Who would receive a plain datagram that is sent to `to`.
+    pub(in crate::node) fn recipient(&mut self, to: SocketAddr, now: Instant) -> Recipient {
         let owner = self.owner(to);
         let is_foreign = owner.is_some_and(|user| user != self.addresses.user);
-        if is_foreign {
-            self.warn(to, owner, now);
-        }
         let was_own = self.addresses.note(to, owner);
-        !(is_foreign && was_own)
+        if !is_foreign {
+            return Recipient::OwnUserOrNobody;
+        }
+        self.warn(to, owner, now);
+        if was_own { Recipient::Successor } else { Recipient::OtherUser }
     }
 
     /// Call this when the gossip socket has no datagram left.

@@ -22,7 +22,7 @@ use std::time::Duration;
 impl Agent {
     // ---- datagrams
 
-    /// Counts a datagram that the caller has dropped because another user of the host has sent it.
+    /// Counts a datagram from or to an address that belongs to another user of the host, with whom the agent does not gossip.
     pub fn handle_other_user(&mut self, from: SocketAddr, now: Instant) {
         self.cx.at(now);
         self.transport.drop_from(from, crate::wire::Dropped::OtherUser, &mut self.cx);
