@@ -323,6 +323,9 @@ pub(super) fn in_document(
                     key: key.to_string(),
                 });
             }
+            if !is_optional {
+                super::restrictions::refuse_ignored_guard(&key, &Origin::File(Arc::from(path), key.line))?;
+            }
             others.push(key.to_string());
             continue;
         };

@@ -54,7 +54,7 @@ pub(super) fn misplaced_guard(
         DeValue::Array(list) => list.iter().find_map(|item| misplaced_guard(name, item.get_ref(), origin)),
         DeValue::Table(table) => table.iter().find_map(|(key, value)| {
             let path = format!("{name}.{}", key.get_ref());
-            if !GUARDS.contains(&key.get_ref().as_ref()) {
+            if meant_guard(key.get_ref()).is_none() {
                 return misplaced_guard(&path, value.get_ref(), origin);
             }
             let want = format!(
@@ -73,10 +73,26 @@ pub(super) fn misplaced_guard(
     }
 }
 
-/// The fault of a variable that differs from a guard's only in underscores. `key` is its name in lower case, without `SHOAL`.
+/// The guard that differs from `key` by one typing error at most, apart from case and separators.
+fn meant_guard(key: &str) -> Option<&'static str> {
+    let letters = |name: &str| name.to_lowercase().replace(['_', '-'], "");
+    let key = letters(key);
+    GUARDS.into_iter().find(|guard| {
+        let guard = letters(guard);
+        guard.len().abs_diff(key.len()) <= 1 && strsim::damerau_levenshtein(&guard, &key) <= 1
+    })
+}
+
+/// Fails for a guard at the top of a file from which the agent reads only definitions.
+pub(super) fn refuse_ignored_guard(key: &str, origin: &Origin) -> Result<(), ConfigFault> {
+    let Some(guard) = meant_guard(key) else { return Ok(()) };
+    let want = format!("{guard} in a TOML file with the agent's settings: here it would leave the API open");
+    Err(ConfigFault::Value { origin: origin.clone(), key: key.to_owned(), value: "***".to_owned(), want })
+}
+
+/// The fault of an unknown variable that is meant to be a guard's. `key` is its name in lower case, without `SHOAL`.
 pub(super) fn misspelt_guard(key: &str, origin: Origin) -> Option<ConfigFault> {
-    let letters = |name: &str| name.replace('_', "");
-    let guard = GUARDS.into_iter().find(|guard| letters(guard) == letters(key))?;
+    let guard = meant_guard(key)?;
     let want = format!("SHOAL_{}: ignoring this variable would leave the API open", guard.to_uppercase());
     Some(ConfigFault::UnknownKey { origin, key: key.to_owned(), value: "***".to_owned(), want })
 }
@@ -84,8 +100,11 @@ pub(super) fn misspelt_guard(key: &str, origin: Origin) -> Option<ConfigFault> {
 #[cfg(test)]
 mod tests {
     use super::super::AgentConfig;
+    use super::super::definitions::in_document;
+    use super::super::sources::Language;
     use crate::agent::AgentArgs;
     use proptest::prelude::*;
+    use std::path::Path;
 
     /// Loads files that are named 0.toml, 1.toml and so on. Returns the effective rules, or the error.
     fn load(files: &[impl AsRef<str>], variables: &[(&str, &str)]) -> Result<String, String> {
@@ -165,9 +184,14 @@ mod tests {
     fn guard_below_any_table_or_with_other_underscores_is_an_error() {
         for guard in super::GUARDS {
             for table in ["[tag]", "[tags]", "[tokens]", "[[service]]\nname = 'web'\n[service.meta]"] {
-                let error = load(&[format!("{table}\n{guard} = 'secret'")], &[]).unwrap_err();
-                assert!(error.contains("above all tables") && !error.contains("secret"), "{error}");
+                for key in [guard.to_owned(), guard.replace('_', "-"), format!("{guard}s")] {
+                    let error = load(&[format!("{table}\n{key} = 'secret'")], &[]).unwrap_err();
+                    assert!(error.contains("above all tables") && !error.contains("secret"), "{error}");
+                }
             }
+            let json = format!(r#"{{"{guard}": "secret"}}"#);
+            let error = in_document(Path::new("a.json"), &json, Language::Json, false).map(drop).unwrap_err();
+            assert!(error.to_string().contains("would leave the API open"), "{error}");
             let name = format!("SHOAL_{}", guard.to_uppercase());
             for (at, _) in name.match_indices('_') {
                 for wrong in ["", "__"].map(|gap| format!("{}{gap}{}", &name[..at], &name[at + 1..])) {
