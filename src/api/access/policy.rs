@@ -180,8 +180,8 @@ impl AccessPolicy {
                 }
                 Err(AccessDenial::by_rule(format!(
                     "only root and the agent's user may stop, reload or drain this agent or change its membership, and the \
-                     caller is {caller}; use sudo or the token of http_token_file, or allow every caller with this line in the \
-                     agent's configuration: access.administer = [\"*\"]"
+                     caller is {caller}; use sudo or the token of http_token_file, or list the caller in an \
+                     administer rule; this line in the agent's configuration allows every caller: access.administer = [\"*\"]"
                 )))
             }
             Permission::ListKeys | Permission::ChangeKeys => {
