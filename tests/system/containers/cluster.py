@@ -25,7 +25,8 @@ class Cluster:
         self.sandbox = sandbox
         self.agents = []
         for number in range(1, count + 1):
-            flags = ["--join=127.0.0.1", f"--dns=127.0.0.{number}:53"]
+            # An agent in Shoal's image has another user.
+            flags = ["--allow-plaintext", "--join=127.0.0.1", f"--dns=127.0.0.{number}:53"]
             self.agents.append(Agent.on_loopback(sandbox, f"host-{number}", number, *flags).start(wait=False))
         self.local = self.agents[0]
         self.remote = self.agents[-1]

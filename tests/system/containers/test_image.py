@@ -54,7 +54,7 @@ def test_agent_in_the_image_joins_leaves_and_keeps_its_registration(docker, imag
     RUN.mkdir()
     os.chown(RUN, USER, USER)
     places = ["--network", "host", "--volume", "shoal:/var/lib/shoal", "--volume", f"{RUN}:{RUN}"]
-    flags = ["--node", "boxed", "--bind", "127.0.0.9", "--join", cluster.local.address]
+    flags = ["--node", "boxed", "--bind", "127.0.0.9", "--allow-plaintext", "--join", cluster.local.address]
     docker("run", "--detach", "--name", "boxed", "--health-interval", "500ms", *places, image, "agent", *flags)
 
     poll("the agent in the container joins", lambda: "boxed" in cluster.remote.members())
