@@ -133,6 +133,11 @@ pub(super) fn unused_file(
              the others are gone for good, run `shoal join --stop-waiting`",
             live + absent
         ),
+        Some(RotationObstacle::MayBeRetired) => {
+            "make sure that it is a new key, because the cluster has removed more keys than it \
+             remembers, and then run `shoal join --stop-waiting`"
+                .to_owned()
+        }
         Some(RotationObstacle::NotReady) | None => "restart every member with the same file".to_owned(),
     };
     Some(KeyWarning {
@@ -224,8 +229,7 @@ pub(crate) fn advice(missing: &MissingKey, primary: KeyId) -> String {
     format!(
         "{from} encrypts with key {id}, which this agent does not have: one of the two hosts missed a new key, has the \
          wrong key file, or belongs to another cluster; on the host that lacks its cluster's current key, make that key \
-         the only one in the key file, and restart the agent; do not reload, which would send the key to every holder of \
-         the old one"
+         the only one in the key file, and restart the agent"
     )
 }
 

@@ -289,7 +289,7 @@ fn recall_history(saved: &SavedMembership, wanted: &WantedMembership, has_moved:
     history.set_has_had_peer(!has_moved && (is_unknown || has_members || history.has_had_peer()));
     let stays = !has_moved && wanted.former.is_none();
     if is_unknown && stays && ring.may_have_forgotten() && !ring.is_related_to(&wanted.keys) {
-        wanted.keys.iter().for_each(|key| history.retire(key.id()));
+        history.set_doubtful(&wanted.keys);
     }
     history
 }

@@ -598,7 +598,10 @@ fn reinstalled_member_draws_nobody_out_of_a_rollout_and_returns_after_it() {
             world.pass(3);
         }
         let generations = STAFF.map(|n| world.agent(n).identity().generation);
-        world.pass(90);
+        world.pass(30);
+        // The listener and the reinstalled host are half of the known hosts.
+        world.with(1, |agent, now| agent.handle_search(crate::core::SearchInput::StopWaiting, now));
+        world.pass(60);
         assert!(STAFF.iter().all(|n| world.keys_of(*n) == [new]) && world.staff_is_together(), "seed {seed}");
         assert_eq!(
             [1, 3].map(|n| world.agent(n).identity().generation),
@@ -610,15 +613,23 @@ fn reinstalled_member_draws_nobody_out_of_a_rollout_and_returns_after_it() {
 
 #[test]
 fn minority_never_rotates_to_its_key_file_until_an_operator_says_so() {
-    for survivors in [&[1][..], &[1, 3]] {
+    for (survivors, others_leave) in [(&[1][..], false), (&[1, 3], false), (&[1], true), (&[1, 3], true)] {
         let mut world = TwoClusters::new(0);
         for n in [1, 3, 5, LISTENER].into_iter().filter(|n| !survivors.contains(n)) {
+            if others_leave {
+                world.with(n, Agent::leave);
+                world.pass(3);
+            }
             world.engine.kill(host_id(n));
         }
         world.pass(60);
         let (old, new) = world.replace_key_file();
         // A joint restart forgets the failed members, and their addresses are soon asked only now and then.
-        survivors.iter().for_each(|n| world.start(*n));
+        for n in survivors {
+            world.start(*n);
+            // Only the other survivor remembers those that have left.
+            world.pass(if others_leave { 5 } else { 0 });
+        }
         world.pass(600);
         assert!(survivors.iter().all(|n| world.keys_of(*n) == [old]));
 
@@ -626,6 +637,26 @@ fn minority_never_rotates_to_its_key_file_until_an_operator_says_so() {
         world.pass(5);
         assert!(survivors.iter().all(|n| world.keys_of(*n) == [new]));
     }
+}
+
+#[test]
+fn key_file_that_is_older_than_the_history_needs_an_operators_word() {
+    let mut world = TwoClusters::new(0);
+    world.with(LISTENER, Agent::leave);
+    world.pass(3);
+    (0..20).for_each(|_| world.rotate(0));
+    let (old, new) = world.replace_key_file();
+    for n in STAFF {
+        world.hosts.get_mut(&n).expect("is a host").disk.membership.key_history = None;
+        world.start(n);
+        world.pass(3);
+    }
+    world.pass(30);
+    assert!(STAFF.iter().all(|n| world.keys_of(*n) == [old]));
+
+    world.with(1, |agent, now| agent.handle_search(crate::core::SearchInput::StopWaiting, now));
+    world.pass(5);
+    assert!(STAFF.iter().all(|n| world.keys_of(*n) == [new]));
 }
 
 #[test]

@@ -213,8 +213,9 @@ impl Keys {
         let former = self.transition.as_ref().map(|transition| transition.name());
         let names: Vec<&str> = [cx.own.identity().cluster.as_str()].into_iter().chain(former).collect();
         self.key_search = (!keys.is_empty()).then(|| Box::new(KeySearch::new(keys, &names, nonces, cx.now)));
-        let ids = keys.iter().map(KeyMaterial::id).collect();
-        self.file_rotation = (!keys.is_empty()).then(|| FileRotation::new(ids, cx.now));
+        let ids: Vec<KeyId> = keys.iter().map(KeyMaterial::id).collect();
+        let may_be_retired = ids.iter().any(|id| self.history.is_doubtful(*id));
+        self.file_rotation = (!keys.is_empty()).then(|| FileRotation::new(ids, may_be_retired, cx.now));
     }
 
     /// Tells the key search where the last run knew members.

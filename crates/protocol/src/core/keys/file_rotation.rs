@@ -48,9 +48,11 @@ pub enum RotationObstacle {
     NoMajority {
         /// Including this agent.
         live: usize,
-        /// Failed members, and known addresses that do not respond.
+        /// Members that have failed or left, and known addresses that do not respond.
         absent: usize,
     },
+    /// The file is older than this host's history of keys, and the keyring has forgotten some removals.
+    MayBeRetired,
 }
 
 /// What an agent knows about the other members.
@@ -68,14 +70,22 @@ pub(super) struct FileRotation {
     step: RotationStep,
     due: Instant,
     obstacle: Option<RotationObstacle>,
-    /// An operator has said that the absent hosts are gone.
-    ignores_absent: bool,
+    may_be_retired: bool,
+    /// An operator has said that the file is right, and that the absent hosts are gone.
+    is_confirmed: bool,
 }
 
 impl FileRotation {
-    pub(super) fn new(file: Vec<KeyId>, now: Instant) -> Self {
+    pub(super) fn new(file: Vec<KeyId>, may_be_retired: bool, now: Instant) -> Self {
         let obstacle = Some(RotationObstacle::NotReady);
-        Self { file, step: RotationStep::Starting, due: now + OFFER_AFTER, obstacle, ignores_absent: false }
+        Self {
+            file,
+            step: RotationStep::Starting,
+            due: now + OFFER_AFTER,
+            obstacle,
+            may_be_retired,
+            is_confirmed: false,
+        }
     }
 
     pub(super) const fn step(&self) -> RotationStep {
@@ -97,8 +107,11 @@ impl FileRotation {
 
     /// Counts only while nothing else is in the way. An operator who ends the wait for the catalog on a host that is cut off
     /// has said nothing about its key file.
-    pub(super) const fn ignore_absent(&mut self) {
-        self.ignores_absent |= matches!(self.obstacle, Some(RotationObstacle::NoMajority { .. }));
+    pub(super) const fn confirm(&mut self) {
+        self.is_confirmed |= matches!(
+            self.obstacle,
+            Some(RotationObstacle::NoMajority { .. } | RotationObstacle::MayBeRetired)
+        );
     }
 
     /// Takes the next step if the members are ready for it.
@@ -134,9 +147,15 @@ impl FileRotation {
         if !names.is_empty() {
             return Some(RotationObstacle::OtherFiles(names));
         }
+        if self.is_confirmed {
+            return None;
+        }
+        if self.may_be_retired {
+            return Some(RotationObstacle::MayBeRetired);
+        }
         // A lone agent cannot tell whether the members that have left will return.
         let live = evidence.records.len() + 1;
-        if !self.ignores_absent && (live == 1 || live <= absent) {
+        if live == 1 || live <= absent {
             return Some(RotationObstacle::NoMajority { live, absent });
         }
         None

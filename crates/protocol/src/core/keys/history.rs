@@ -15,6 +15,8 @@ const RETIRED_MAX: usize = 4_096;
 pub struct KeyHistory {
     /// The oldest first.
     retired: Vec<u32>,
+    /// The keys of a file that may have been retired before the history began.
+    doubtful: Vec<u32>,
     has_had_peer: bool,
 }
 
@@ -33,11 +35,19 @@ impl KeyHistory {
         self.retired.contains(&id.0)
     }
 
+    pub(crate) fn is_doubtful(&self, id: KeyId) -> bool {
+        self.doubtful.contains(&id.0)
+    }
+
+    pub(crate) fn set_doubtful(&mut self, keys: &[KeyMaterial]) {
+        self.doubtful = keys.iter().map(|key| key.id().0).collect();
+    }
+
     pub(crate) const fn set_has_had_peer(&mut self, has_had_peer: bool) {
         self.has_had_peer = has_had_peer;
     }
 
-    pub(crate) fn retire(&mut self, id: KeyId) {
+    fn retire(&mut self, id: KeyId) {
         if !self.is_retired(id) {
             self.retired.push(id.0);
             self.retired.drain(..self.retired.len().saturating_sub(RETIRED_MAX));

@@ -155,9 +155,9 @@ impl Keys {
         self.history.set_has_had_peer(true);
     }
 
-    /// An operator says that the hosts that do not respond are gone.
-    pub(crate) fn ignore_absent(&mut self) {
-        self.file_rotation.iter_mut().for_each(FileRotation::ignore_absent);
+    /// An operator says that the key file is right, and that the hosts that do not respond are gone.
+    pub(crate) fn confirm_file(&mut self) {
+        self.file_rotation.iter_mut().for_each(FileRotation::confirm);
     }
 
     pub(crate) fn set_durable(&mut self, ids: Vec<KeyId>, cx: &mut Cx) {

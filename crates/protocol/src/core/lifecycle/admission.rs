@@ -118,7 +118,7 @@ impl Lifecycle {
             SearchInput::RerunPrograms => self.program.iter_mut().for_each(|program| program.rerun()),
             SearchInput::StopWaiting => {
                 self.bootstrap.stop_waiting();
-                lower.keys.ignore_absent();
+                lower.keys.confirm_file();
                 lower.members.forget_restored(cx);
             }
         }
@@ -252,7 +252,9 @@ impl Lifecycle {
         let known: BTreeSet<SocketAddr> = peers.iter().map(|(_, peer)| peer.addr).collect();
         let silent = self.join.addresses().chain(self.join.forgotten());
         let silent = silent.filter(|addr| !known.contains(addr) && !self.join.has_answered(*addr));
-        let absent = peers.failed().count() + silent.filter(|addr| *addr != cx.own.addr()).count();
+        // A host that was shut down has left, and returns with the old key.
+        let gone = peers.iter().filter(|(_, peer)| !peer.state.is_live() && !peers.is_live_at(peer.addr));
+        let absent = gone.count() + silent.filter(|addr| *addr != cx.own.addr()).count();
         let cluster = KeyEvidence { members: lower.members, catalog: lower.replica.catalog() };
         lower.keys.review_file(self.bootstrap.state().is_confirmed().then_some(absent), cluster, cx);
     }
