@@ -87,6 +87,27 @@ fn body_of_a_passing_http_check_stays_on_its_host() {
 }
 
 #[test]
+fn second_file_for_a_tokens_name_fails_the_reload_and_revokes_nothing() {
+    let place = Place::new();
+    let dir = place.path("config");
+    fs::create_dir(&dir).unwrap();
+    fs::write(
+        dir.join("b.toml"),
+        format!("access.read = 'token:ci'\n[tokens]\n{}", token(&place, "ci", OLD)),
+    )
+    .unwrap();
+    let agent = place.start("one", &["--http", "127.0.0.1:0", "--config-dir", &dir.display().to_string()]);
+    token(&place, "other", NEW);
+    fs::write(dir.join("a.toml"), format!("tokens.ci = {:?}", place.path("other"))).unwrap();
+
+    let reload = agent.put("/v1/agent/reload", "");
+
+    assert!(reload.body.contains("a.toml") && reload.body.contains("b.toml"), "{}", reload.body);
+    let read = |secret| send(address(&agent, "http"), secret, "GET /v1/catalog/nodes").status;
+    assert_eq!([OLD, NEW].map(read), [200, 403]);
+}
+
+#[test]
 fn revoked_secret_loses_its_open_stream_and_the_other_keeps_it() {
     let place = Place::new();
     let file = token(&place, "viewer", &format!("{OLD}\n{NEW}"));

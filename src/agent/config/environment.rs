@@ -83,6 +83,9 @@ pub(super) fn add(raw: &mut RawConfig, args: &AgentArgs) -> Result<(), ConfigFau
             raw.add_text(Path::new(name), &format!("{key} = {text}"))?;
         } else if let Some(key) = known(&key) {
             let value = if text.starts_with(['{', '[']) { parsed() } else { None };
+            if let ("access", Some(files), Some(value)) = (key, raw.value(key), &value) {
+                restrictions::refuse_lost_rule(files, value, &origin)?;
+            }
             raw.set(key, value.unwrap_or_else(|| text.into()), origin);
         } else if !["config", "config_dir"].contains(&key.as_str()) && !OTHERS.contains(&key.as_str()) {
             let hint = super::hints::for_variable(&key).map(|hint| format!(" ({hint})"));

@@ -280,13 +280,6 @@ impl RawConfig {
 
     /// Sets a value and replaces an existing one.
     pub(super) fn set(&mut self, key: &'static str, value: toml::Value, origin: Origin) {
-        if restrictions::MERGED.contains(&key)
-            && let (Some((toml::Value::Table(earlier), _)), toml::Value::Table(later)) =
-                (self.values.get_mut(key), &value)
-        {
-            restrictions::merge(earlier, later.clone(), true);
-            return;
-        }
         self.key_lines.remove(key);
         self.values.insert(key, (value, origin));
     }
@@ -438,7 +431,7 @@ impl RawConfig {
     ) -> Result<(), ConfigFault> {
         let conflict = match (self.values.get_mut(key), value) {
             (Some((toml::Value::Table(earlier), _)), toml::Value::Table(later)) => {
-                restrictions::merge(earlier, later, false)
+                restrictions::merge(earlier, later)
             }
             _ => Some(Vec::new()),
         };

@@ -13,8 +13,8 @@ pub(super) const MERGED: [&str; 2] = ["access", "tokens"];
 const GUARDS: [&str; 3] = ["http_token_file", "http_require_token", "https_client_ca_file"];
 
 /// Adds the keys of `later` to `earlier`. Returns the path to the first key that both have with different values. That key
-/// gets the later value only if `overrides` is set.
-pub(super) fn merge(earlier: &mut toml::Table, later: toml::Table, overrides: bool) -> Option<Vec<String>> {
+/// gets a list of both, so that a failed reload takes neither for the current one.
+pub(super) fn merge(earlier: &mut toml::Table, later: toml::Table) -> Option<Vec<String>> {
     let mut conflict = None;
     for (key, value) in later {
         // The patterns of `access.register` ignore case.
@@ -22,19 +22,37 @@ pub(super) fn merge(earlier: &mut toml::Table, later: toml::Table, overrides: bo
         match (known.map(|(_, known)| known), value) {
             (None, value) => drop(earlier.insert(key, value)),
             (Some(toml::Value::Table(known)), toml::Value::Table(inner)) => {
-                let inside = merge(known, inner, overrides).map(|path| [vec![key], path].concat());
+                let inside = merge(known, inner).map(|path| [vec![key], path].concat());
                 conflict = conflict.or(inside);
             }
             (Some(known), value) if items(known) == items(&value) => {}
             (Some(known), value) => {
-                if overrides {
-                    *known = value;
-                }
+                *known = toml::Value::Array(vec![known.clone(), value]);
                 conflict = conflict.or(Some(vec![key]));
             }
         }
     }
     conflict
+}
+
+/// Fails if a variable's `access` table, which replaces that of the files, lacks one of their rules.
+pub(super) fn refuse_lost_rule(
+    files: &toml::Value,
+    variable: &toml::Value,
+    origin: &Origin,
+) -> Result<(), ConfigFault> {
+    let (Some(files), Some(variable)) = (files.as_table(), variable.as_table()) else { return Ok(()) };
+    for (key, rule) in files {
+        let Some((_, kept)) = variable.iter().find(|(name, _)| name.eq_ignore_ascii_case(key)) else {
+            let want = format!(
+                "the files' rule for {key:?} too, or that rule removed from the files: the variable would discard it"
+            );
+            let value = toml::Value::Table(variable.clone()).to_string();
+            return Err(ConfigFault::Value { origin: origin.clone(), key: "access".to_owned(), value, want });
+        };
+        refuse_lost_rule(rule, kept, origin)?;
+    }
+    Ok(())
 }
 
 /// A rule is a set, and one word stands for a list of one.
@@ -54,13 +72,14 @@ pub(super) fn misplaced_guard(
         DeValue::Array(list) => list.iter().find_map(|item| misplaced_guard(name, item.get_ref(), origin)),
         DeValue::Table(table) => table.iter().find_map(|(key, value)| {
             let path = format!("{name}.{}", key.get_ref());
-            if meant_guard(key.get_ref()).is_none() {
-                return misplaced_guard(&path, value.get_ref(), origin);
-            }
-            let want = format!(
-                "{} above all tables of its file: below [{name}] it would leave the API open",
-                key.get_ref()
-            );
+            let place = match path.as_str() {
+                "access.register.read" | "access.register.administer" => {
+                    "in [access], or in capitals if it is a service"
+                }
+                _ if meant_guard(key.get_ref()).is_some() => "above all tables of its file",
+                _ => return misplaced_guard(&path, value.get_ref(), origin),
+            };
+            let want = format!("{} {place}: below [{name}] it would leave the API open", key.get_ref());
             // The value may be a token that was pasted in place of a path.
             Some(ConfigFault::Value {
                 origin: origin(key.span().start),
@@ -83,16 +102,26 @@ fn meant_guard(key: &str) -> Option<&'static str> {
     })
 }
 
-/// Fails for a guard at the top of a file from which the agent reads only definitions.
+/// Fails for a restriction at the top of a file from which the agent reads only definitions.
 pub(super) fn refuse_ignored_guard(key: &str, origin: &Origin) -> Result<(), ConfigFault> {
-    let Some(guard) = meant_guard(key) else { return Ok(()) };
+    let Some(guard) = MERGED.into_iter().find(|table| *table == key).or_else(|| meant_guard(key)) else {
+        return Ok(());
+    };
     let want = format!("{guard} in a TOML file with the agent's settings: here it would leave the API open");
     Err(ConfigFault::Value { origin: origin.clone(), key: key.to_owned(), value: "***".to_owned(), want })
 }
 
 /// The fault of an unknown variable that is meant to be a guard's. `key` is its name in lower case, without `SHOAL`.
 pub(super) fn misspelt_guard(key: &str, origin: Origin) -> Option<ConfigFault> {
-    let guard = meant_guard(key)?;
+    let is_rule =
+        ["access_read", "access_administer", "access_register"].iter().any(|rule| key.starts_with(rule));
+    // Kubernetes adds such variables for each service.
+    let is_token = key.starts_with("tokens_") && !key.contains("_port") && !key.contains("_service_");
+    let guard = match (is_rule, is_token) {
+        (true, _) => "access",
+        (_, true) => "tokens",
+        _ => meant_guard(key)?,
+    };
     let want = format!("SHOAL_{}: ignoring this variable would leave the API open", guard.to_uppercase());
     Some(ConfigFault::UnknownKey { origin, key: key.to_owned(), value: "***".to_owned(), want })
 }
@@ -174,10 +203,31 @@ mod tests {
     }
 
     #[test]
-    fn variable_overrides_only_the_rules_that_it_has() {
-        let rules =
-            load(&["access = { read = [0], administer = [0] }"], &[("SHOAL_ACCESS", "{ read = [1] }")]);
-        assert_eq!(rules, load(&["access = { read = [1], administer = [0] }"], &[]));
+    fn variable_can_change_the_rules_of_files_but_not_discard_one() {
+        let file = ["access = { read = [0], register = { db = [0], '*' = '*' } }"];
+        for (lost, rules) in [
+            ("read", "{ register = { db = [0], '*' = '*' } }"),
+            ("db", "{ read = [0], register = { '*' = '*' } }"),
+        ] {
+            let error = load(&file, &[("SHOAL_ACCESS", rules)]).unwrap_err();
+            assert!(error.contains(&format!("rule for {lost:?}")), "{error}");
+        }
+        let rules = "{ read = [1], register = { db = [1], '*' = [1] } }";
+        assert_eq!(
+            load(&file, &[("SHOAL_ACCESS", rules)]).unwrap(),
+            load(&[format!("access = {rules}")], &[]).unwrap()
+        );
+    }
+
+    #[test]
+    fn rule_or_token_in_a_place_where_it_would_be_ignored_is_an_error() {
+        for name in ["SHOAL_ACCESS_READ", "SHOAL_ACCESS_REGISTER_WEB", "SHOAL_TOKENS_CI"] {
+            assert!(load(&[""], &[(name, "root")]).is_err_and(|error| error.contains(name)), "{name}");
+        }
+        assert!(load(&[""], &[("SHOAL_TOKENS_PORT", "x"), ("SHOAL_ACCESS_SERVICE_HOST", "x")]).is_ok());
+        assert!(load(&["[access.register]\nread = [0]"], &[]).unwrap_err().contains("in [access]"));
+        assert!(load(&["[access.register]\nREAD = [0]"], &[]).is_ok());
+        assert!(in_document(Path::new("a.hcl"), "access { read = [0] }", Language::Hcl, false).is_err());
     }
 
     #[test]
