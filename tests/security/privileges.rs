@@ -108,6 +108,23 @@ fn second_file_for_a_tokens_name_fails_the_reload_and_revokes_nothing() {
 }
 
 #[test]
+fn remote_drain_refuses_whatever_was_meant_to_narrow_it() {
+    let place = Place::new();
+    let agent = start(&place, "");
+    for (query, body) in
+        [("services=web", ""), ("ns=team", ""), ("dc=other", ""), ("", r#"{"service":"web"}"#)]
+    {
+        assert_ne!(
+            agent.put(&format!("/v1/shoal/drains/one?force&{query}"), body).status,
+            200,
+            "{query}{body}"
+        );
+    }
+    assert_eq!(agent.get("/v1/shoal/drains").json(), json!([]));
+    assert_eq!(agent.put("/v1/shoal/drains/one?force", "{}").status, 200);
+}
+
+#[test]
 fn revoked_secret_loses_its_open_stream_and_the_other_keeps_it() {
     let place = Place::new();
     let file = token(&place, "viewer", &format!("{OLD}\n{NEW}"));

@@ -162,7 +162,7 @@ pub(crate) static ROUTES: &[ApiRoute] = routes! {
     "/v1/shoal/stop-waiting"            PUT            Steer      Nothing  Own       Nothing   Local  |call| status::stop_waiting(&call).await;
     "/v1/shoal/protect"                 GET            Read       Nothing  Own       Nothing   Local  |call| protect::report(&call).await;
     "/v1/shoal/drains"                  GET            Read       Nothing  Own       Nothing   Local  |call| drains::list(&call);
-    "/v1/shoal/drains/:id"              PUT_DELETE     Drain      Overview Own       Nothing   Local  |call| drains::change(&call).await;
+    "/v1/shoal/drains/:id"              PUT_DELETE     Drain      Overview Own       Nothing   Local  |call| drains::change(call).await;
     "/v1/shoal/keyring"                 GET            ListKeys   Nothing  Own       Nothing   Local  |call| keyring::list(&call);
     "/v1/shoal/keyring/install"         PUT            ChangeKeys Nothing  Own       Nothing   Local  |call| keyring::install(call).await;
     "/v1/shoal/keyring/use/:id"         PUT            ChangeKeys Nothing  Own       Nothing   Local  |call| keyring::use_key(call).await;

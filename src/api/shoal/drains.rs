@@ -3,7 +3,7 @@
 use crate::api::access::Caller;
 use crate::api::call::Call;
 use crate::api::call::exchange::refused;
-use crate::api::call::query::check_datacenter;
+use crate::api::call::query::{check_datacenter, check_tenancy};
 use crate::api::call::reply::{Failure, HandlerResult, json, with_warning};
 use crate::model::remote_drains::{DrainId, DrainState, ISSUED_MAX, RemoteDrain, TEXT_BYTES_MAX, is_derived};
 use crate::model::{Health, InstanceId, MemberStatus, NodeName, without_passwords};
@@ -37,7 +37,13 @@ fn reports<'a>(drains: impl Iterator<Item = (DrainId, &'a RemoteDrain)>) -> Vec<
     drains.into_iter().map(report).collect()
 }
 
-pub(crate) async fn change(call: &Call) -> HandlerResult {
+pub(crate) async fn change(mut call: Call) -> HandlerResult {
+    // Ignoring any of these would drain more than was meant.
+    if !matches!(call.body().await?.trim_ascii(), b"" | b"{}" | b"null") {
+        return Err(Failure::bad("The request has a body: expected service and reason as query parameters"));
+    }
+    let call = &call;
+    check_tenancy(&call.query, &call.headers)?;
     // A linked cluster may have a host of the same name.
     check_datacenter(&call.query, &call.app.info.datacenter)?;
     let turn = call.app.within_timeout(call.app.drain_turn.lock()).await?;
