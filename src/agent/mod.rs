@@ -1,6 +1,6 @@
 //! The agent process: a node with servers, configuration and signals around it.
 //!
-//! This module reads the configuration ([`config`]), opens the listeners of the API and of DNS, renders templates,
+//! This module reads the configuration ([`AgentConfig`]), opens the listeners of the API and of DNS, renders templates,
 //! and notifies systemd. [`crate::node`] is the member of the cluster. The routes of the API are defined elsewhere.
 
 mod accept;

@@ -1,12 +1,12 @@
 //! The HTTP API: Consul's dialect and Shoal's own endpoints. Over HTTP/2 it answers gRPC clients and Envoy (`xds`).
 //!
 //! This module defines paths, parameters, JSON formats, headers and error texts. It answers reads from the
-//! view, without the agent's loop. It sends changes to the loop as a [`Request`], and answers the
+//! view, without the agent's loop. It sends changes to the loop as a `Request`, and answers the
 //! caller after the loop has replied. The agent owns the sockets and serves [`Api`] on them. The core decides
 //! everything about membership and the catalog.
 //!
-//! The resources that callers can use are limited: the size of request bodies ([`Limits::body_bytes_max`]), and the number
-//! of waiting requests and streams ([`Limits::waiters_max`]).
+//! The resources that callers can use are limited: the size of request bodies (`Limits::body_bytes_max`), and the number
+//! of waiting requests and streams (`Limits::waiters_max`).
 //!
 //! A request passes the folders in one direction, and none uses an earlier one:
 //!

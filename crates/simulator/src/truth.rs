@@ -44,7 +44,7 @@ pub enum GoneReason {
     Replaced,
     /// Its host is silent.
     Silent,
-    /// Its program has ended, and no check has noticed that. That can take a restart grace and a TTL, but only [`UNATTENDED_MAX`]
+    /// Its program has ended, and no check has noticed that. That can take a restart grace and a TTL, but only `UNATTENDED_MAX`
     /// once its agent no longer vouches for it.
     Unnoticed,
     /// Its program hangs, and no check has noticed that. Agents may keep it as a last resort.

@@ -30,7 +30,7 @@ const NODE_REASON: &str = "The node is in maintenance; no reason was given.";
 const SERVICE_REASON: &str = "The service is in maintenance; no reason was given.";
 
 /// Applies `command` to `state`. On an error `state` is unchanged. Record sizes and entry counts are not
-/// checked here, but by [`crate::core::Agent::check`].
+/// checked here, but by the agent.
 pub fn apply(state: &mut LocalState, command: &LocalCommand, now: Instant) -> Result<(), LocalError> {
     let inherited = inheritance::maintenances(state, command);
     holders::apply_to_held(state, command, now).unwrap_or_else(|| apply_to_unheld(state, command, now))?;

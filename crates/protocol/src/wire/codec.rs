@@ -1,7 +1,7 @@
 //! Encodes and decodes all values of the wire format with bincode, always with a limit.
 //!
 //! The encoding is bincode 2 with little-endian, variable-length integers. Decoding never allocates more than
-//! [`DECODE_BYTES_MAX`] and never panics. Trailing bytes are allowed, because a newer version may have
+//! `DECODE_BYTES_MAX` and never panics. Trailing bytes are allowed, because a newer version may have
 //! appended fields.
 
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};

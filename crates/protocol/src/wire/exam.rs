@@ -32,7 +32,7 @@ pub enum Exam {
     /// Asks which questions of `asker` have arrived at `about`. It is sent to `about` itself, or to a third
     /// member that asks `about`.
     Inquiry {
-        /// Number of the diagnostic: that of its questions without the last bits (see [`QUESTION_BITS`]).
+        /// Number of the diagnostic: that of its questions without the last bits (see `QUESTION_BITS`).
         number: u32,
         /// The member that sent the questions.
         asker: NodeKey,

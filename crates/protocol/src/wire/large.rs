@@ -61,7 +61,7 @@ impl Split {
     }
 
     /// Encodes `service` as entries of at most `max` bytes. Fails if a single text is too large, or if more
-    /// than [`PARTS_MAX`] parts are needed.
+    /// than `PARTS_MAX` parts are needed.
     pub fn new(service: &ServiceRecord, max: usize) -> Result<Self, TooLarge> {
         let whole = Self::whole(service);
         let bytes = whole.record.len();

@@ -20,7 +20,7 @@ pub(crate) const PACKED_BYTES_MAX: usize = 16 * 1024;
 pub struct Packed(#[serde(with = "raw_bytes")] Bytes);
 
 impl Packed {
-    /// Packs `frames`. `None` if they have more than [`PACKED_BYTES_MAX`] bytes together. Also returns by what
+    /// Packs `frames`. `None` if they have more than `PACKED_BYTES_MAX` bytes together. Also returns by what
     /// factor they became smaller.
     pub fn new(frames: &[Frame]) -> Option<(Self, f64)> {
         let mut plain = Vec::with_capacity(PACKED_BYTES_MAX / 2);

@@ -264,7 +264,7 @@ impl Agent {
         self.input(now, |it| it.keys.add_from_file(keys, &it.members, &mut it.cx))
     }
 
-    /// Whether a live member has replaced this agent's keys with `key`; see [`MigrationNotice::is_replacement`].
+    /// Whether a live member has replaced this agent's keys with `key`; see `MigrationNotice::is_replacement`.
     pub fn is_replacement_key(&self, key: KeyId) -> bool {
         let cluster = KeyEvidence { members: &self.members, catalog: self.replica.catalog() };
         self.keys.is_replacement(key, cluster, &self.cx)

@@ -97,7 +97,7 @@ impl FoundInstance<'_> {
 }
 
 impl View {
-    /// Answers a request from this cluster. See the [module documentation](self).
+    /// Answers a request from this cluster. The module's documentation has the steps.
     pub fn lookup<'a>(&'a self, request: &'a LookupRequest) -> LookupResult<'a> {
         let (label, service) = self.reading_of(request);
         let matching = |last_resort: bool| {
