@@ -83,7 +83,7 @@ fn body_of_a_passing_http_check_stays_on_its_host() {
     let has_results =
         |checks: &Value| ["good: 200", "disk full"].iter().all(|text| checks.to_string().contains(text));
     assert!(!other.get_until("/v1/health/checks/web", has_results).to_string().contains("private"));
-    assert!(owner.get("/v1/agent/checks").body.contains("private"));
+    assert!(owner.get_until("/v1/health/checks/web", has_results).to_string().contains("private"));
 }
 
 #[test]
