@@ -449,8 +449,10 @@ impl Lifecycle {
         if !lower.transport.is_within_rate(sender, cx) {
             return;
         }
+        // This is a second response, so it counts against the rate too.
         if is_key_search(sender.token)
             && let Some(digest) = lower.keys.digest_frame()
+            && lower.transport.is_within_rate(sender, cx)
         {
             sender.answer(digest, cx);
         }
