@@ -80,9 +80,8 @@ def client_tests(release: Release, program: Path) -> Results:
     venv = release.work / "venv"
     report = release.work / "pytest.xml"
     programs.outside(sys.executable, "-m", "venv", "--without-pip", venv)
-    programs.outside(
-        sys.executable, "-m", "pip", "--python", venv, "install", "--no-compile", client, "pytest", "gunicorn"
-    )
+    packages = [str(client), "pytest", "gunicorn", "aiohttp", "httpx", "psycopg[binary]", "requests"]
+    programs.outside(sys.executable, "-m", "pip", "--python", venv, "install", "--no-compile", *packages)
     pytest = release.run(venv / "bin/pytest", f"--shoal-binary={program}", "--junit-xml", report, client)
     assert pytest.status in (0, 1), f"{release.commit}: pytest did not run the tests\n{pytest.stdout}{pytest.detail}"
     results = {}
