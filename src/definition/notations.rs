@@ -187,16 +187,20 @@ pub(super) fn hint(key: &str, table: &[Field]) -> String {
     if is_field(key, "script") {
         return ": Consul 1.1 removed it; expected args = [\"/bin/sh\", \"-c\", \"COMMAND\"]".to_owned();
     }
-    let wanted = key.to_lowercase();
-    let names = table.iter().flat_map(|field| field.iter()).map(|name| name.to_lowercase());
-    let near = names.map(|name| (strsim::damerau_levenshtein(&wanted, &name), name)).min();
-    match near {
-        Some((distance, name)) if distance <= 1 + wanted.len() / 4 => format!(": did you mean {name}?"),
-        _ => {
-            let names = table.iter().filter_map(|field| field.last()).map(|name| name.to_lowercase());
-            format!("{KEY_LIST}{}", Vec::from_iter(names).join(", "))
+    // An embedded node builds its definitions from types, so it needs no library for typing errors.
+    #[cfg(feature = "agent")]
+    {
+        let wanted = key.to_lowercase();
+        let names = table.iter().flat_map(|field| field.iter()).map(|name| name.to_lowercase());
+        let near = names.map(|name| (strsim::damerau_levenshtein(&wanted, &name), name)).min();
+        if let Some((distance, name)) = near
+            && distance <= 1 + wanted.len() / 4
+        {
+            return format!(": did you mean {name}?");
         }
     }
+    let names = table.iter().filter_map(|field| field.last()).map(|name| name.to_lowercase());
+    format!("{KEY_LIST}{}", Vec::from_iter(names).join(", "))
 }
 
 /// Error messages of the API in words for users who wrote a file: a part of the message, the key that it
