@@ -18,7 +18,7 @@ const WARNING_GAP: Duration = Duration::from_secs(60);
 
 /// What has become of an address at which the agent's user has had a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum AddressState {
+enum OwnSocketState {
     Open,
     /// Its last datagrams may still be queued.
     Closing,
@@ -103,7 +103,7 @@ impl OwnUserFilter {
 #[derive(Debug)]
 struct VerifiedAddresses {
     user: u32,
-    states: BTreeMap<SocketAddr, AddressState>,
+    states: BTreeMap<SocketAddr, OwnSocketState>,
     has_closing: bool,
 }
 
@@ -113,28 +113,28 @@ impl VerifiedAddresses {
             if self.states.len() >= ADDRESSES_MAX {
                 self.states.pop_first();
             }
-            self.states.insert(from, AddressState::Open);
+            self.states.insert(from, OwnSocketState::Open);
         }
         self.note(from, owner);
-        self.states.get(&from).is_some_and(|state| *state != AddressState::Gone)
+        self.states.get(&from).is_some_and(|state| *state != OwnSocketState::Gone)
     }
 
     /// Records what the kernel has said about a known address. Returns whether the address is known.
     fn note(&mut self, addr: SocketAddr, owner: Option<u32>) -> bool {
         let Some(state) = self.states.get_mut(&addr) else { return false };
         *state = match (owner, *state) {
-            (Some(user), _) if user == self.user => AddressState::Open,
-            (None, AddressState::Open | AddressState::Closing) => AddressState::Closing,
-            (Some(_), _) | (None, AddressState::Gone) => AddressState::Gone,
+            (Some(user), _) if user == self.user => OwnSocketState::Open,
+            (None, OwnSocketState::Open | OwnSocketState::Closing) => OwnSocketState::Closing,
+            (Some(_), _) | (None, OwnSocketState::Gone) => OwnSocketState::Gone,
         };
-        self.has_closing |= *state == AddressState::Closing;
+        self.has_closing |= *state == OwnSocketState::Closing;
         true
     }
 
     fn note_drained(&mut self) {
         if std::mem::take(&mut self.has_closing) {
-            let closing = self.states.values_mut().filter(|state| **state == AddressState::Closing);
-            closing.for_each(|state| *state = AddressState::Gone);
+            let closing = self.states.values_mut().filter(|state| **state == OwnSocketState::Closing);
+            closing.for_each(|state| *state = OwnSocketState::Gone);
         }
     }
 }
