@@ -5,6 +5,7 @@ package shoal
 import (
 	"bytes"
 	"context"
+	"database/sql/driver"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,6 +19,8 @@ import (
 	"net/url"
 	"os"
 	"os/signal"
+	"regexp"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -216,10 +219,12 @@ func (s *Service) Call(ctx context.Context, options Options, request func(ctx co
 			break
 		}
 		tried[address]++
-		var usesHTTP, connected atomic.Bool
+		// Any connection may have carried the request, even if the error is from a later redirect or retry.
+		var askedInstance, connected atomic.Bool
 		tryCtx, cancel := context.WithTimeout(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-			GetConn: func(string) { usesHTTP.Store(true) },
-			GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
+			GetConn:     func(server string) { askedInstance.Store(strings.EqualFold(server, address)) },
+			GotConn:     func(httptrace.GotConnInfo) { connected.Store(true) },
+			ConnectDone: func(_, _ string, err error) { connected.CompareAndSwap(false, err == nil && !askedInstance.Load()) },
 		}), options.Timeout)
 		err = request(tryCtx, address)
 		timedOut := tryCtx.Err() != nil
@@ -231,12 +236,8 @@ func (s *Service) Call(ctx context.Context, options Options, request func(ctx co
 		if deadline, ok := ctx.Deadline(); err == nil || ctx.Err() != nil || (ok && time.Until(deadline) <= 0) {
 			break
 		}
-		var network *net.OpError
-		broken := errors.As(err, &network) || errors.Is(err, io.ErrUnexpectedEOF) ||
-			(usesHTTP.Load() && errors.As(err, new(*url.Error))) || (!usesHTTP.Load() && errors.Is(err, io.EOF))
-		dialed := usesHTTP.Load() || (network != nil && network.Op == "dial")
-		unsent := errors.Is(err, ErrTryAnother) || (dialed && !connected.Load())
-		if !unsent && !broken && !timedOut {
+		unsent := errors.Is(err, ErrTryAnother) || (!connected.Load() && (askedInstance.Load() || isDialError(err, address)))
+		if !unsent && !timedOut && !isBroken(err, askedInstance.Load()) {
 			break
 		}
 		s.avoid(address, avoidFor)
@@ -245,4 +246,29 @@ func (s *Service) Call(ctx context.Context, options Options, request func(ctx co
 		}
 	}
 	return err
+}
+
+// isDialError reports whether err is from connecting to address. For HTTP, only the trace can rule out a redirect.
+func isDialError(err error, address string) bool {
+	var dial *net.OpError
+	if errors.As(err, new(*url.Error)) || !errors.As(err, &dial) || dial.Op != "dial" {
+		return false
+	}
+	host, port, _ := net.SplitHostPort(address)
+	if dial.Addr == nil {
+		var lookup *net.DNSError
+		return errors.As(err, &lookup) && strings.EqualFold(lookup.Name, host)
+	}
+	return dial.Addr.String() == address || (net.ParseIP(host) == nil && strings.HasSuffix(dial.Addr.String(), ":"+port))
+}
+
+// These SQLSTATEs mean a connection exception, or a Postgres server that is stopping or starting.
+var lostDatabase = regexp.MustCompile(`^(08|57P0[1-3])`)
+
+// isBroken reports whether err is from the transport. With HTTP, a bare EOF means only that the body was empty.
+func isBroken(err error, usesHTTP bool) bool {
+	var database interface{ SQLState() string }
+	return errors.As(err, new(*net.OpError)) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, driver.ErrBadConn) ||
+		(usesHTTP && errors.As(err, new(*url.Error))) || (!usesHTTP && errors.Is(err, io.EOF)) ||
+		(errors.As(err, &database) && lostDatabase.MatchString(database.SQLState()))
 }

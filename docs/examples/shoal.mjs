@@ -1,6 +1,8 @@
 // Registers a service with this host's Shoal agent, and calls other services so that one bad host costs no request.
 // Copy this file into your project. It needs no packages. Shoal's docs/any-language.md has examples and the rule.
+import { AsyncLocalStorage } from "node:async_hooks";
 import { spawnSync } from "node:child_process";
+import { subscribe } from "node:diagnostics_channel";
 import { once } from "node:events";
 import { request as httpRequest } from "node:http";
 import { isIP } from "node:net";
@@ -10,7 +12,13 @@ import { setTimeout as sleep } from "node:timers/promises";
 const socketPath = process.env.SHOAL_SOCKET || "/run/shoal/agent.sock";
 const TRIES = 3;
 const AVOID_MS = 10_000;
-const NETWORK_ERROR = /^(ECONN[A-Z]+|EPIPE|ETIMEDOUT|E(HOST|NET)UNREACH|UND_ERR_(SOCKET|\w+_TIMEOUT))$/;
+// Error codes of Node, fetch, Postgres and MySQL, and the messages of libraries that have no code for this.
+const NETWORK_ERRORS = [
+  /^(ECONN[A-Z]+|EPIPE|ETIMEDOUT|E(HOST|NET)UNREACH|ENOTFOUND|EAI_AGAIN|ERR_STREAM_PREMATURE_CLOSE)$/,
+  /^(UND_ERR_(SOCKET|\w+_TIMEOUT|RES_CONTENT_LENGTH_MISMATCH)|HPE_INVALID_EOF_STATE)$/,
+  /^(08\w{3}|57P0[1-3]|PROTOCOL_CONNECTION_LOST)$/,
+  /^(Connection terminated unexpectedly|Connection is closed\.|stream has been aborted)$/,
+];
 
 /** Throw this from a request that the instance is known not to have executed, such as after status 503. */
 export class TryAnotherError extends Error {}
@@ -80,12 +88,33 @@ export async function register(name, port) {
 /** Returns whether the error or a cause of it matches.
  * @param {any} error @param {(error: any) => boolean} test @returns {boolean} */
 const causedBy = (error, test) => Boolean(error) && (test(error) || causedBy(error.cause ?? error.errors?.[0], test));
-/** After a redirect, an error names another server. @param {any} error @param {string} address */
-function precedesSending(error, address) {
-  const [, host, port] = /^\[?(.*?)]?:(\d+)$/.exec(address) ?? [];
-  if (error.syscall === "connect") return error.port === Number(port) && (error.address === host || !isIP(host));
-  if (error.syscall === "getaddrinfo") return error.hostname === host.toLowerCase();
-  return error instanceof TryAnotherError || error.code === "UND_ERR_CONNECT_TIMEOUT";
+/** @param {any} error */
+const isNetworkError = ({ code, message }) => NETWORK_ERRORS.some((known) => known.test(code) || known.test(message));
+/** Returns whether the error is from connecting to this address. @param {any} error @param {string} address */
+function isConnectError(error, address) {
+  const [, host, port] = /^\[?(.*?)]?:(\d+)$/.exec(address.toLowerCase()) ?? [];
+  // node-fetch keeps the address only in the message.
+  const [syscall, message] = [error.syscall ?? error.erroredSysCall, `${error.message} `.toLowerCase()];
+  if (syscall === "connect") return message.includes(isIP(host) ? ` ${host}:${port} ` : `:${port} `);
+  if (syscall === "getaddrinfo") return message.includes(` ${host} `);
+  return error.code === "UND_ERR_CONNECT_TIMEOUT";
+}
+
+// A library reports the same error for its first connection, for a redirect, and for its own retry of a request that was
+// executed. So each try records whether it has had a connection, from the events of fetch, node:http and node:net.
+/** @type {AsyncLocalStorage<() => void>} */
+const onConnection = new AsyncLocalStorage();
+const fetches = new WeakMap();
+/** @type {Record<string, (event: any, report?: () => void) => unknown>} */
+const observers = {
+  "undici:request:create": ({ request }, report) => fetches.set(request, report),
+  "undici:client:sendHeaders": ({ request }) => fetches.get(request)?.(),
+  "http.client.request.start": ({ request: { socket } }, report) =>
+    report && (socket.connecting ? socket.once("connect", report) : report()),
+  "net.client.socket": ({ socket }, report) => report && socket.once("connect", report),
+};
+for (const [channel, observe] of Object.entries(observers)) {
+  subscribe(channel, (event) => observe(event, onConnection.getStore()));
 }
 
 /** Follows a service for the life of the process, and keeps the last list while the agent is away.
@@ -136,13 +165,20 @@ export async function follow(name) {
         if (!chosen) break;
         tried.push(chosen.address);
         const signal = AbortSignal.timeout(Math.ceil(timeout));
+        let connected = false;
+        const report = () => {
+          connected = true;
+        };
         try {
-          const result = await request(chosen.address, signal);
+          const send = () => request(chosen.address, signal);
+          const result = await (idempotent ? send() : onConnection.run(report, send));
           if (chosen.failed) avoided.delete(chosen.address);
           return result;
         } catch (error) {
-          const unsent = causedBy(error, (cause) => precedesSending(cause, chosen.address));
-          if (!(unsent || signal.aborted || causedBy(error, ({ code }) => NETWORK_ERROR.test(code)))) throw error;
+          const unsent =
+            causedBy(error, (cause) => cause instanceof TryAnotherError) ||
+            (!connected && causedBy(error, (cause) => isConnectError(cause, chosen.address)));
+          if (!(unsent || signal.aborted || causedBy(error, isNetworkError))) throw error;
           avoided.set(chosen.address, performance.now() + AVOID_MS);
           if (!(unsent || idempotent)) throw error;
           lastError = error;

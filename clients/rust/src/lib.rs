@@ -56,6 +56,7 @@ mod socket;
 mod sse;
 mod transport;
 mod trust;
+mod unsent;
 mod watch;
 
 pub use address::Address;

@@ -2,9 +2,9 @@
 //!
 //! Only the caller can see that it is cut off from one host, or that a host loses packets. So it remembers its own failures.
 
+use super::unsent::{ErrorEvidence, RequestTrace};
 use super::{Balancer, Endpoint};
 use std::error::Error as StdError;
-use std::io;
 use std::time::Duration;
 
 const TRIES_MAX: usize = 3;
@@ -66,11 +66,12 @@ pub enum CallError {
 
 /// Wraps the error of a request that is known not to have been executed, so that [`Balancer::call`] may retry it.
 ///
-/// A connect timeout needs this, because it looks like any other timeout. With reqwest, wrap the errors for which
-/// `is_connect()` is true.
+/// A connect timeout needs this, because it looks like any other timeout. With reqwest, turn redirects off, and wrap the
+/// errors for which `is_connect()` is true. A library's network error may come from a redirect, so even this wrapper does not
+/// make it count if the request had already received something.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
-pub struct TryAnother(BoxError);
+pub struct TryAnother(pub(super) BoxError);
 
 impl TryAnother {
     /// Wraps an error or a message.
@@ -85,8 +86,8 @@ impl Balancer {
     /// `request` makes one request, and must give up after the timeout that it is given. Every error counts against the
     /// instance, which calls then avoid for 10 s. So return a response such as status 404 as `Ok`.
     ///
-    /// Unless the request is [idempotent](CallOptions::idempotent), it is retried only if the connection was refused, the
-    /// host was unreachable, or the error is a [`TryAnother`]. The package's README has an example.
+    /// Unless the request is [idempotent](CallOptions::idempotent), it is retried only if its first connection was refused
+    /// or unreachable, or if the error is a [`TryAnother`]. The package's README has the details and an example.
     pub async fn call<T, F>(
         &self,
         options: CallOptions,
@@ -98,7 +99,8 @@ impl Balancer {
         let (mut tried, mut failure) = (Vec::new(), None);
         while let Some(endpoint) = self.choose_for_call(&tried, options.uses_standby) {
             let had_failed = self.failed.contains(&endpoint);
-            let error = match request(endpoint.clone(), options.timeout).await {
+            let (result, trace) = RequestTrace::record(request(endpoint.clone(), options.timeout)).await;
+            let error = match result {
                 Ok(response) => {
                     // A request that began before the failure of another does not prove a recovery.
                     if had_failed {
@@ -109,7 +111,9 @@ impl Balancer {
                 Err(error) => error,
             };
             self.failed.insert(&endpoint, AVOID_FOR);
-            let may_repeat = options.is_idempotent || was_not_sent(error.as_ref());
+            let evidence = ErrorEvidence::of(error.as_ref());
+            let may_repeat =
+                options.is_idempotent || trace.was_not_sent(evidence, &endpoint, options.timeout).await;
             failure = Some((endpoint.to_string(), error));
             tried.push(endpoint);
             if !may_repeat || tried.len() == TRIES_MAX {
@@ -140,16 +144,6 @@ impl Balancer {
         let best = candidates.into_iter().filter(|(doubt, _)| *doubt == least).map(|(_, endpoint)| endpoint);
         Endpoint::choose_by(best.collect(), super::random::bits()).cloned()
     }
-}
-
-fn was_not_sent(error: &(dyn StdError + 'static)) -> bool {
-    use io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable};
-    if let Some(error) = error.downcast_ref::<io::Error>() {
-        // Its `source` would skip the error that it wraps.
-        return matches!(error.kind(), ConnectionRefused | HostUnreachable | NetworkUnreachable)
-            || error.get_ref().is_some_and(|inner| was_not_sent(inner));
-    }
-    error.is::<TryAnother>() || error.source().is_some_and(was_not_sent)
 }
 
 #[cfg(test)]
@@ -190,13 +184,12 @@ mod tests {
             tried.push(usize::from(endpoint.port));
             ready(match behaviours[usize::from(endpoint.port)] {
                 Behaviour::Responds => Ok(()),
-                Behaviour::Refuses => {
-                    Err(io::Error::other(io::Error::from(io::ErrorKind::ConnectionRefused)).into())
-                }
+                Behaviour::Refuses => Err(std::io::Error::other(TryAnother::new("refused")).into()),
                 Behaviour::Hangs => Err("timed out".into()),
             })
         });
-        let result = tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(called);
+        let result =
+            tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(called);
         (result.is_ok(), tried)
     }
 
@@ -262,7 +255,10 @@ mod tests {
 
     #[test]
     fn caller_can_mark_an_error_as_safe_to_retry() {
-        assert!(was_not_sent(&TryAnother::new("connect timed out")));
-        assert!(!was_not_sent(&io::Error::from(io::ErrorKind::ConnectionReset)));
+        assert_eq!(ErrorEvidence::of(&TryAnother::new("connect timed out")), ErrorEvidence::CallersWord);
+        assert_eq!(
+            ErrorEvidence::of(&std::io::Error::from(std::io::ErrorKind::ConnectionReset)),
+            ErrorEvidence::None
+        );
     }
 }

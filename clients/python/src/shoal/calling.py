@@ -74,8 +74,9 @@ class CallTries:
         try:
             yield
         except Exception as error:
-            kind = classify(error, address)
-            if kind is FailureKind.UNRELATED and time.monotonic() - started >= self.timeout:
+            elapsed = time.monotonic() - started
+            kind = classify(error, address, elapsed)
+            if kind is FailureKind.UNRELATED and elapsed >= self.timeout:
                 kind = FailureKind.NO_RESPONSE  # the timeout of a library that we do not know
             if kind is FailureKind.UNRELATED:
                 raise

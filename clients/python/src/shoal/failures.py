@@ -7,45 +7,32 @@ from __future__ import annotations
 
 import enum
 import errno
-import socket
-import traceback
 from collections.abc import Iterator
 
 from shoal.catalog import Address
 from shoal.errors import Error, TryAnotherError
+from shoal.unsent import package_of, was_never_sent
 
 _WRAPPERS_MAX = 10
-# Only `connect` reports these.
-_CONNECT_ERRNOS = {errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN}
-# A plain `TimeoutError` does not say what has timed out, but the function that was waiting does.
-_CONNECT_FUNCTIONS = {
-    ("socket", "create_connection"),
-    ("asyncio.base_events", "create_connection"),
-    ("aiohttp.connector", "connect"),
-}
-# These follow a redirect, so the instance has already executed the request.
-_REDIRECT_FUNCTIONS = {("urllib.request", "http_error_302"), ("requests.sessions", "resolve_redirects")}
-# Classes go by their names, because this package imports none of these libraries: urllib3, requests, httpx and aiohttp.
-_CONNECT_ERRORS = {
-    "ConnectTimeoutError",
-    "NewConnectionError",
-    "ConnectTimeout",
-    "ConnectError",
-    "ClientConnectorError",
-    "ConnectionTimeoutError",
-}
-# These can occur after sending. `socket.timeout` is not yet a `TimeoutError` in Python 3.9.
+_UNREACHABLE_ERRNOS = {errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN}
+# These mean the same in every library.
+_COMMON_ERRORS = {"ConnectionError", "TimeoutError"}
+# Classes go by their package and name, because this package imports none of these libraries.
 _TRANSPORT_ERRORS = {
-    "ConnectionError",
-    "TimeoutError",
-    "timeout",
-    "IncompleteRead",
-    "IncompleteReadError",
-    "SSLEOFError",
-    "TransportError",
-    "ClientConnectionError",
-    "ClientPayloadError",
+    "socket": {"timeout", "gaierror"},
+    "ssl": {"SSLEOFError", "SSLZeroReturnError"},
+    "http": {"IncompleteRead", "BadStatusLine"},
+    "asyncio": {"IncompleteReadError"},
+    "urllib3": {"ProtocolError"},
+    "requests": {"Timeout", "ChunkedEncodingError"},
+    "httpx": {"TimeoutException", "NetworkError", "RemoteProtocolError"},
+    "aiohttp": {"ClientConnectionError", "ClientPayloadError"},
+    "psycopg": {"ConnectionTimeout"},
 }
+# Prefixes of the SQLSTATEs for a connection exception, and for a server that is stopping or starting.
+_POSTGRES_STATES = ("08", "57P01", "57P02", "57P03")
+# The server is stopping, cannot be reached or has gone.
+_MYSQL_CODES = (1053, 2003, 2006, 2013)
 
 
 class FailureKind(enum.Enum):
@@ -59,22 +46,17 @@ class FailureKind(enum.Enum):
     """The instance is not to blame, as with status 404 or a bug in the caller."""
 
 
-def classify(error: BaseException, address: Address) -> FailureKind:
-    """Return what `error`, which a request to `address` has raised, says about that request."""
-    kind = FailureKind.UNRELATED
-    for link in _unwrap(error):
-        names = {base.__name__ for base in type(link).__mro__}
+def classify(error: BaseException, address: Address, elapsed: float) -> FailureKind:
+    """Return what `error` says about a request to `address` that has raised it after `elapsed` seconds."""
+    links = list(_unwrap(error))
+    for link in links:
         if isinstance(link, TryAnotherError):
             return FailureKind.NOT_SENT
-        if isinstance(link, Error) or _follows_redirect(link, address):
+        if isinstance(link, Error):
             return FailureKind.UNRELATED
-        if isinstance(link, socket.gaierror) or names & _CONNECT_ERRORS or _was_raised_in(link, _CONNECT_FUNCTIONS):
-            return FailureKind.NOT_SENT
-        if isinstance(link, OSError) and link.errno in _CONNECT_ERRNOS:
-            return FailureKind.NOT_SENT
-        if names & _TRANSPORT_ERRORS or _is_lost_postgres_connection(link):
-            kind = FailureKind.NO_RESPONSE
-    return kind
+    if was_never_sent(links, address, elapsed):
+        return FailureKind.NOT_SENT
+    return FailureKind.NO_RESPONSE if any(map(_is_broken_transport, links)) else FailureKind.UNRELATED
 
 
 def _unwrap(error: BaseException) -> Iterator[BaseException]:
@@ -90,18 +72,14 @@ def _unwrap(error: BaseException) -> Iterator[BaseException]:
         error = inner
 
 
-def _was_raised_in(error: BaseException, functions: set[tuple[str, str]]) -> bool:
-    frames = (frame for frame, _ in traceback.walk_tb(error.__traceback__))
-    return any((frame.f_globals.get("__name__"), frame.f_code.co_name) in functions for frame in frames)
-
-
-def _follows_redirect(error: BaseException, address: Address) -> bool:
-    # aiohttp follows redirects in a loop, but its error names the server.
-    server = (getattr(error, "host", address.host), getattr(error, "port", address.port))
-    is_elsewhere = type(error).__module__.startswith("aiohttp.") and server != address
-    return is_elsewhere or _was_raised_in(error, _REDIRECT_FUNCTIONS)
-
-
-def _is_lost_postgres_connection(error: BaseException) -> bool:
-    # The errors that a server reports for a statement are subclasses of this one.
-    return type(error).__name__ == "OperationalError" and type(error).__module__ in ("psycopg", "psycopg2")
+def _is_broken_transport(error: BaseException) -> bool:
+    for base in type(error).__mro__:
+        if base.__name__ in _COMMON_ERRORS or base.__name__ in _TRANSPORT_ERRORS.get(package_of(base.__module__), ()):
+            return True
+    package, name = package_of(type(error).__module__), type(error).__name__
+    if package in ("psycopg", "psycopg2", "asyncpg"):
+        state = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
+        return state.startswith(_POSTGRES_STATES) if state else name == "OperationalError"
+    if package in ("pymysql", "MySQLdb"):
+        return bool(error.args) and error.args[0] in _MYSQL_CODES
+    return isinstance(error, OSError) and error.errno in _UNREACHABLE_ERRNOS

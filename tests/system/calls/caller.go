@@ -1,0 +1,58 @@
+// The Go caller of test_table.py, which describes the input and the output.
+package main
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"example.com/cart/shoal"
+)
+
+func request(ctx context.Context, address string) error {
+	if os.Args[1] == "net" {
+		connection, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+		if err != nil {
+			return err
+		}
+		defer connection.Close()
+		connection.SetDeadline(time.Now().Add(time.Second))
+		fmt.Fprint(connection, "POST / HTTP/1.1\r\n\r\n")
+		_, err = connection.Read(make([]byte, 1))
+		return err
+	}
+	if os.Args[1] == "http-without-context" {
+		ctx = context.Background()
+	}
+	post, _ := http.NewRequestWithContext(ctx, "POST", "http://"+address+"/", nil)
+	response, err := (&http.Client{Timeout: 2 * time.Second}).Do(post)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	_, err = io.ReadAll(response.Body)
+	return err
+}
+
+func main() {
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		words := strings.Fields(lines.Text())
+		service, err := shoal.Follow(words[0])
+		if err != nil {
+			log.Fatal(err)
+		}
+		options := shoal.Options{Timeout: time.Second, Idempotent: len(words) > 1, Standby: true}
+		if err := service.Call(context.Background(), options, request); err != nil {
+			fmt.Printf("%q\n", err)
+		} else {
+			fmt.Println("ok")
+		}
+	}
+}

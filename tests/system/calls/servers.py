@@ -1,0 +1,98 @@
+"""Servers that count the requests that they execute, and then fail in one way or respond."""
+
+import socket
+import struct
+import threading
+from contextlib import ExitStack, closing, suppress
+
+# Packets to this address vanish.
+SILENT_HOST = "10.9.9.2"
+OK = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok"
+
+
+def redirect(target):
+    return f"HTTP/1.1 303 See Other\r\nLocation: {target}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n".encode()
+
+
+def postgres(kind, body=b""):
+    return kind + struct.pack("!I", len(body) + 4) + body
+
+
+READY = postgres(b"Z", b"I")
+# What a server sends after it has executed a request. It then closes the connection.
+RESPONSES = {
+    "closes": b"",
+    "resets": b"",
+    "exits": b"",
+    "hangs": b"",
+    "cuts the body": b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nok",
+    "cuts the last body": b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 9\r\n\r\nok",
+    "cuts between chunks": b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n",
+    "cuts the status line": b"HTTP/1.",
+    "redirects to a closed port": redirect("http://127.0.0.1:2/"),
+    "redirects to a silent host": redirect(f"http://{SILENT_HOST}/"),
+    "redirects to an unknown name": redirect("http://nowhere.invalid/"),
+    "redirects to itself and exits": redirect("/receipt"),
+    "shuts Postgres down": postgres(b"E", b"SFATAL\0VFATAL\0C57P01\0Mterminating connection\0\0"),
+}
+UNSENT = ["refuses", "refuses by name", "is silent"]
+
+
+class CountingServer:
+    """One instance. Its `executions` counts the requests that have arrived."""
+
+    def __init__(self, protocol: str, behaviour: str, cleanup: ExitStack) -> None:
+        self.executions = 0
+        self._behaviour = behaviour
+        self._read_request = {"postgres": self._read_postgres, "redis": self._read_redis}.get(protocol, self._read_http)
+        self._success = {"postgres": postgres(b"C", b"INSERT 0 1\0") + READY, "redis": b":1\r\n"}.get(protocol, OK)
+        self._listener = cleanup.enter_context(socket.socket())
+        self._listener.bind(("127.0.0.1", 0))
+        self.host = {"is silent": SILENT_HOST, "refuses by name": "LocalHost"}.get(behaviour, "127.0.0.1")
+        self.port = self._listener.getsockname()[1]
+        if behaviour not in UNSENT:
+            self._listener.listen()
+            cleanup.callback(self._stop_listening)
+            threading.Thread(target=self._accept, daemon=True).start()
+
+    def _stop_listening(self):
+        with suppress(OSError):
+            self._listener.shutdown(socket.SHUT_RDWR)
+
+    def _accept(self):
+        with suppress(OSError):
+            while True:
+                threading.Thread(target=self._serve, args=[self._listener.accept()[0]], daemon=True).start()
+
+    def _serve(self, connection):
+        with closing(connection), suppress(OSError):
+            if not self._read_request(connection):
+                return
+            self.executions += 1
+            if self._behaviour.endswith("exits"):
+                self._stop_listening()
+            if self._behaviour == "resets":
+                connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            connection.sendall(RESPONSES.get(self._behaviour, self._success))
+            while self._behaviour in ("hangs", "responds") and connection.recv(9999):
+                pass
+
+    @staticmethod
+    def _read_http(connection):
+        return connection.recv(9999)
+
+    @staticmethod
+    def _read_redis(connection):
+        while (commands := connection.recv(9999)) and b"INCR" not in commands:
+            hello = b"%1\r\n+proto\r\n:3\r\n"
+            connection.sendall(hello if b"HELLO" in commands else b"+OK\r\n" * commands.count(b"*"))
+        return commands
+
+    @staticmethod
+    def _read_postgres(connection):
+        # Requests for encryption have eight bytes.
+        while len(connection.recv(9999)) == 8:
+            connection.sendall(b"N")
+        settings = b"server_version\x0015.0\0", b"client_encoding\0UTF8\0", b"DateStyle\0ISO, MDY\0"
+        connection.sendall(postgres(b"R", bytes(4)) + b"".join(postgres(b"S", pair) for pair in settings) + READY)
+        return connection.recv(9999).startswith(b"Q")

@@ -1,0 +1,141 @@
+"""Every common library of every client, against every kind of failure.
+
+A caller is run with the name of a library. Each line of its input is a service, followed by `idempotent` or nothing. It
+makes one `call` with a timeout of 1 s, and prints `ok` or the error. Each service has a primary that fails and a standby
+that works, so the first try is certain to meet the failure.
+"""
+
+import shutil
+import subprocess
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from system.harness import ROOT, Agent, programs
+
+from .servers import RESPONSES, SILENT_HOST, UNSENT, CountingServer
+
+pytestmark = pytest.mark.release
+
+HERE = Path(__file__).parent
+NODE_PACKAGES = ["axios@1.23.0", "got@14", "node-fetch@3.3.2", "pg@8.23.1", "undici@6"]
+BROKEN = ["closes", "resets", "exits"]
+FAILURES = {
+    "http": [*UNSENT, *(kind for kind in RESPONSES if "Postgres" not in kind)],
+    "tcp": [*UNSENT, *BROKEN, "hangs"],
+    "redis": [*UNSENT, *BROKEN, "hangs"],
+    "postgres": [*UNSENT, *BROKEN, "shuts Postgres down"],
+}
+REFUSALS = ("refuses", "refuses by name")
+
+
+@dataclass(frozen=True)
+class Library:
+    client: str
+    name: str
+    protocol: str = "http"
+    # The failures after which its error proves that nothing was sent.
+    proves: tuple[str, ...] = tuple(UNSENT)
+    # Whether the library repeats a request by itself, on the same instance.
+    repeats: bool = False
+    # Whether `call` knows its errors, and so retries an idempotent request.
+    is_known: bool = True
+    # Failures that `call` cannot handle, because this way to use the library goes against the manual.
+    exempt: tuple[str, ...] = ()
+
+
+LIBRARIES = [
+    *(Library("python", name) for name in ("http.client", "urllib", "urllib3", "requests", "httpx", "httpx-async")),
+    Library("python", "aiohttp"),
+    Library("python", "urllib3-put", repeats=True),
+    Library("python", "aiohttp-put", repeats=True),
+    Library("python", "socket", "tcp", proves=REFUSALS),
+    Library("python", "uvloop", "tcp"),
+    Library("python", "redis", "redis"),
+    Library("python", "psycopg", "postgres"),
+    Library("python", "psycopg2", "postgres", proves=()),
+    Library("python", "asyncpg", "postgres"),
+    Library("python", "httplib2", proves=(), repeats=True, is_known=False),
+    Library("python", "connectrpc", proves=(), is_known=False),
+    *(Library("node", name, proves=REFUSALS) for name in ("fetch", "http", "undici", "node-fetch", "axios", "got")),
+    Library("node", "got-put", proves=REFUSALS, repeats=True),
+    Library("node", "net", "tcp", proves=REFUSALS),
+    Library("node", "pg", "postgres", proves=REFUSALS),
+    Library("go", "http"),
+    Library("go", "http-without-context", proves=(), exempt=("cuts the status line",)),
+    Library("go", "net", "tcp"),
+    Library("rust", "reqwest", proves=REFUSALS),
+    Library("rust", "reqwest-is_connect"),
+    Library("rust", "reqwest-spawned", proves=REFUSALS, exempt=("redirects to itself and exits",)),
+    Library("rust", "ureq", proves=()),
+    Library("rust", "tokio", "tcp", proves=REFUSALS),
+]
+
+
+@pytest.fixture(scope="module")
+def agent(module_sandbox):
+    for line in "add va type veth peer name vb", "set va up arp off", "set vb up":
+        module_sandbox.ip(f"link {line}")
+    module_sandbox.ip(f"route add {SILENT_HOST} dev va")
+    return Agent.on_loopback(module_sandbox, "n1", 1).start()
+
+
+@pytest.fixture(scope="module")
+def commands(module_sandbox):
+    """The command line of each client's caller."""
+    programs.debian("node:nodejs", "npm", "go:golang-go")
+    packages, work = ROOT / "target/tools/node-callers", module_sandbox.home
+    programs.outside("npm", "install", "--prefix", packages, "--prefer-offline", "--ignore-scripts", *NODE_PACKAGES)
+    (work / "node_modules").symlink_to(packages / "node_modules")
+    (work / "shoal").mkdir()
+    shutil.copy(ROOT / "docs/examples/shoal.go", work / "shoal")
+    for file in ROOT / "docs/examples/shoal.mjs", HERE / "caller.mjs", HERE / "caller.go":
+        shutil.copy(file, work)
+    (work / "go.mod").write_text("module example.com/cart\n\ngo 1.19\n")
+    subprocess.run(["go", "build", "-buildvcs=false", "-o", "cart", "caller.go"], cwd=work, check=True)
+    programs.outside("cargo", "build", "--locked", "--package=caller", "--examples")
+    python = programs.venv(HERE / "requirements.txt") / "bin/python"
+    return {
+        "python": ["env", f"PYTHONPATH={ROOT}/clients/python/src", python, "-B", HERE / "caller.py"],
+        "node": ["node", work / "caller.mjs"],
+        "go": [work / "cart"],
+        "rust": [ROOT / "target/debug/examples/caller"],
+    }
+
+
+def judge(library, failure, is_idempotent, outcome):
+    """Whether the outcome is right. It is the caller's result, and the executions of the primary and the standby."""
+    result, primary, standby = outcome
+    if failure in UNSENT:
+        is_retried = failure in library.proves or (is_idempotent and library.is_known)
+        return primary == 0 and ((result, standby) == ("ok", 1) if is_retried else standby <= 1)
+    if not is_idempotent:
+        return standby == 0 and (primary >= 1 if library.repeats else primary == 1)
+    # A library that does not follow a redirect returns it as a result.
+    is_retried = library.is_known and not failure.startswith("redirects")
+    return primary >= 1 and ((result, standby) == ("ok", 1) if is_retried else standby <= 1)
+
+
+@pytest.mark.parametrize("library", LIBRARIES, ids=lambda library: f"{library.client}-{library.name}")
+def test_request_runs_once_unless_it_is_idempotent(agent, commands, library):
+    command = ["env", f"SHOAL_SOCKET={agent.socket}", *commands[library.client], library.name]
+    wrong = []
+    with ExitStack() as cleanup:
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        caller = cleanup.enter_context(subprocess.Popen(command, text=True, bufsize=1, **pipes))
+        cleanup.callback(caller.kill)
+        failures = [failure for failure in FAILURES[library.protocol] if failure not in library.exempt]
+        for failure, is_idempotent in ((failure, flag) for failure in failures for flag in (False, True)):
+            servers = [CountingServer(library.protocol, kind, cleanup) for kind in (failure, "responds")]
+            name = f"s{servers[0].port}"
+            for priority, server in enumerate(servers):
+                instance = {"ID": f"s{server.port}", "Address": server.host, "Port": server.port, "Priority": priority}
+                agent.put("/v1/agent/service/register", {"Name": name, **instance})
+                cleanup.callback(agent.put, f"/v1/agent/service/deregister/s{server.port}")
+            print(name + " idempotent" * is_idempotent, file=caller.stdin)
+            outcome = caller.stdout.readline().strip(), *(server.executions for server in servers)
+            if not judge(library, failure, is_idempotent, outcome):
+                wrong.append(f"{failure}, idempotent={is_idempotent}: {outcome}")
+    assert not wrong, "\n".join(wrong)
