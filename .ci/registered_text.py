@@ -191,9 +191,12 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
         world = World(shoal, Path(directory))
         examples = ROOT / "docs" / "examples"
+        nginx = (examples / "nginx-upstreams.conf.j2").read_text()
+        every_name = 'services()|map(attribute="name")|unique|list'
+        (world.directory / "nginx-upstreams.conf.j2").write_text(nginx.replace('["web"]', every_name))
         files = [
             (examples / "haproxy.cfg.j2", world.haproxy),
-            (examples / "nginx-upstreams.conf.j2", world.nginx),
+            (world.directory / "nginx-upstreams.conf.j2", world.nginx),
             (world.directory / "targets.json.j2", world.json),
         ]
         for _ in range(BATCHES):

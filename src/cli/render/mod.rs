@@ -22,7 +22,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
     \x20               tag=[\"x\", \"y\"] requires tags, node=\"n1\" picks a node, and cluster=\"eu\" a linked\n\
     \x20               cluster. literal=true turns off consul-template's syntax, such as TAG.NAME.\n\
     \x20               Fields: service, id, node, address, port, endpoint (address:port), tags, meta,\n\
-    \x20               node_meta, weight, rank and health\n\
+    \x20               node_meta, weight, rank, left_out and health\n\
     services()      all services: name, tags\n\
     nodes()         live nodes: name, address, status, tags\n\
     members()       all nodes, including failed ones: name, address with port, status, tags, rtt_ms\n\

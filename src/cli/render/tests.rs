@@ -322,7 +322,10 @@ async fn renders_the_documented_examples() {
     for (name, wanted) in [
         (
             "haproxy.cfg.j2",
-            ["server n2:w0 10.0.0.5:80 check weight 1", "server n2:w1 [2001:db8::7]:80 check weight 1"],
+            [
+                "server n2:w0:spare 10.0.0.5:80 weight 1 backup",
+                "server n2:w1:spare [2001:db8::7]:80 weight 1 backup",
+            ],
         ),
         ("nginx-upstreams.conf.j2", ["server 10.0.0.5:80 weight=1;", "server [2001:db8::7]:80 weight=1;"]),
     ] {
@@ -336,7 +339,7 @@ async fn renders_the_documented_examples() {
 }
 
 #[tokio::test]
-async fn nginx_example_defines_a_required_upstream_once_with_or_without_instances() {
+async fn nginx_example_defines_a_listed_upstream_once_with_or_without_instances() {
     let example = format!("{}/docs/examples/nginx-upstreams.conf.j2", env!("CARGO_MANIFEST_DIR"));
     for addresses in [&[][..], &["10.0.0.5"]] {
         let world = World::new("");
@@ -360,7 +363,7 @@ async fn haproxy_example_keeps_the_proportions_of_weights() {
         }
         let (_, printed) = world.run(&[&example, "-", "--once"], mpsc::unbounded_channel().1).await;
         let written: Vec<_> =
-            printed.lines().filter_map(|line| Some(line.split_once(" check weight ")?.1)).collect();
+            printed.lines().filter_map(|line| line.split_once(" check ")?.0.rsplit(' ').next()).collect();
         assert_eq!(written, expected, "{printed}");
     }
 }

@@ -99,6 +99,9 @@ pub(super) struct TemplateInstance {
     pub(super) weight: u32,
     pub(super) health: String,
     pub(super) rank: u32,
+    /// Why the rank is above 0, and otherwise empty.
+    #[serde(default)]
+    pub(super) left_out: String,
 }
 
 impl TemplateInstance {
@@ -391,7 +394,7 @@ async fn instances(
     Ok(rows)
 }
 
-fn instance_row(RankedInstance { instance, rank, weight, .. }: RankedInstance) -> TemplateInstance {
+fn instance_row(RankedInstance { instance, rank, weight, left_out, .. }: RankedInstance) -> TemplateInstance {
     let (health, address) = (instance.health(), instance.address().to_owned());
     let (service, node) = (instance.service, instance.node);
     let weights = service.weights;
@@ -408,6 +411,7 @@ fn instance_row(RankedInstance { instance, rank, weight, .. }: RankedInstance) -
         weight: weight.unwrap_or(if health == Health::Warning { weights.warning } else { weights.passing }),
         health: health.as_str().to_owned(),
         rank,
+        left_out: left_out.unwrap_or_default(),
     }
 }
 

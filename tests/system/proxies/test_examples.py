@@ -9,6 +9,7 @@ import pytest
 
 from system.harness import ROOT, Agent, programs
 
+EXAMPLES = ROOT / "docs/examples"
 INSTANCES = 300
 # Rendering every size takes an unoptimised binary minutes, so the landing tier samples both sides of each power of two.
 SAMPLED_SIZES = [1, 2, 3, 4, 5, 8, 9, 16, 17, 32, 33, 64, 65, 128, 129, 256, 257, INSTANCES]
@@ -56,13 +57,15 @@ def render(agent, size):
                 register(agent, name, address, f"/{name}")
         for address in registered.keys() & addresses[size:]:
             agent.put(f"/v1/agent/service/deregister/{address}")
-    files = [f"{ROOT}/docs/examples/{name}.j2:{name}" for name in ("haproxy.cfg", "nginx-upstreams.conf")]
-    agent.cli("render", "--once", *files)
+    agent.cli("render", "--once", f"{EXAMPLES}/haproxy.cfg.j2:haproxy.cfg", "nginx.j2:nginx-upstreams.conf")
 
 
 @pytest.fixture(scope="module")
 def agent(module_sandbox):
     agent = Agent.on_loopback(module_sandbox, "n1", 1).start()
+    nginx = (EXAMPLES / "nginx-upstreams.conf.j2").read_text()
+    (module_sandbox.home / "nginx.j2").write_text(nginx.replace('["web"]', '["web", "four", "six"]'))
+    register(agent, "http", "127.0.0.5", "/http")
     register(agent, "all", "127.0.0.2", "/")
     register(agent, "zone", "127.0.0.3", "/four/zone")
     register(agent, "drained", "127.0.0.4", "/drained")

@@ -1,10 +1,11 @@
 """The example templates avoid an instance that the proxy cannot reach, and do no harm where they cannot help.
 
-Each test runs the examples alongside those in baseline/, which have the proxies' usual timeouts and do not react to
-failed connections. The files are rendered once, so the proxies get no help from lookups. `-s` prints the numbers.
+Each test runs the examples alongside the plain lists in baseline/, which leave the proxies their defaults. The files
+are rendered once, so the proxies get no help from lookups. `-s` prints the numbers. `$HAPROXY` names another HAProxy.
 """
 
 import json
+import os
 import re
 import subprocess
 from collections import Counter
@@ -19,12 +20,12 @@ pytestmark = pytest.mark.release
 
 HERE = Path(__file__).parent
 TEMPLATES = {"old": HERE / "baseline", "new": ROOT / "docs/examples"}
-KINDS = ["haproxy", "backends-http", "backends-tcp", "nginx"]
+KINDS = ["haproxy", "backends-http", "backends-tcp", "nginx", "nginx-newest"]
 PORTS = {(kind, age): 8000 + 10 * k + a for k, kind in enumerate(KINDS) for a, age in enumerate(TEMPLATES)}
+NEW_PORTS = {kind: PORTS[kind, "new"] for kind in KINDS}
 TRAFFIC = [PYTHON, HERE / "traffic.py"]
+HAPROXY = os.environ.get("HAPROXY", "haproxy")
 REQUESTS = 200
-# A check that times out takes 2 s, and the next one begins 2 s later.
-REQUESTS_PER_CHECK = 40
 # Packet loss is random, so the same configuration fails a few more requests in one run than in the next.
 CHANCE = 12
 DEBIAN_DEFAULTS = "defaults\n mode http\n timeout connect 5000\n timeout client 50000\n timeout server 50000\n"
@@ -33,6 +34,9 @@ DEBIAN_DEFAULTS = "defaults\n mode http\n timeout connect 5000\n timeout client 
 def nginx_configuration(age, port, upstreams):
     guide = re.search(r"```nginx\n(location / \{.*?)```", (ROOT / "docs/rendering.md").read_text(), re.DOTALL)
     location = guide[1] if age == "new" else "location / { proxy_pass http://web; }"
+    # The guide says to omit this line for an only instance.
+    if upstreams.count("    server ") == 1:
+        location = re.sub("proxy_connect_timeout .*", "", location)
     paths = " ".join(f"{kind}_temp_path tmp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     return f"""
         daemon off; user root; pid {port}.pid; events {{ }}
@@ -41,14 +45,15 @@ def nginx_configuration(age, port, upstreams):
 
 def start_proxy(host, home, kind, age):
     port = PORTS[kind, age]
-    name = {"haproxy": "haproxy.cfg", "nginx": "nginx-upstreams.conf"}.get(kind, "haproxy-backends.cfg")
+    name = {"haproxy": "haproxy.cfg", "nginx": "nginx-upstreams.conf"}.get(kind.split("-")[0], "haproxy-backends.cfg")
     mode = kind.removeprefix("backends-")
     template, file = home / f"{name}.j2", home / f"{port}.conf"
     template.write_text((TEMPLATES[age] / template.name).read_text().replace('"web": "http"', f'"web": "{mode}"'))
     text = run_on(host, "env", f"HTTP_PORT={port}", "shoal", "render", "--once", template, "-") + "\n"
-    if kind == "nginx":
+    if kind.startswith("nginx"):
         file.write_text(nginx_configuration(age, port, text))
-        host.run("nginx", "-p", home, "-e", "stderr", "-c", file)
+        nginx = "nginx" if kind == "nginx" else programs.conda("nginx=1.31.1") / "sbin/nginx"
+        host.run(nginx, "-p", home, "-e", "stderr", "-c", file)
         return
     if kind == "haproxy":
         # An isolated host has only one user.
@@ -56,7 +61,7 @@ def start_proxy(host, home, kind, age):
     else:
         text = f"{DEBIAN_DEFAULTS}frontend web\n bind :{port}\n mode {mode}\n default_backend shoal.web\n{text}"
     file.write_text(text)
-    host.run("haproxy", "-f", file)
+    host.run(HAPROXY, "-f", file)
 
 
 @pytest.fixture
@@ -71,8 +76,11 @@ def start(sandbox, shoal, servers):
     programs.debian("haproxy", "nginx:nginx-light", "curl")
 
     def start(*names):
-        cluster = client.Sandbox(["proxy", *names], isolate=True, profile="lan", binary=shoal)
+        # Zones need a caller each, or lookups would spread the proxy's requests over all of them.
+        callers = ["proxy:x", "idle:y"] if ":" in names[0] else ["proxy"]
+        cluster = client.Sandbox([callers[0], *names, *callers[1:]], isolate=True, profile="lan", binary=shoal)
         proxy, *hosts = sandbox.cleanup.enter_context(cluster).hosts
+        hosts = hosts[: len(names)]
         for host in hosts:
             flags = ["--port", 80, "--priority", int(host.name == "standby")]
             with (sandbox.home / "dropped").open("a") as log:
@@ -131,19 +139,20 @@ def test_lossy_proxy_host_fails_no_more_requests(start, names):
     cluster = start(*names)
     cluster.hosts[0].lose(0.3)
     for kind, old, new in send(cluster):
-        # With one instance, HAProxy's settings are the same, and a run of failed checks can hit either process.
-        if len(names) > 1 or kind == "nginx":
+        # With one instance, HAProxy's settings are the same, so a difference is chance.
+        if len(names) > 1 or kind.startswith("nginx"):
             assert new["failed"] <= old["failed"] + CHANCE, kind
         assert set(new) >= set(names), kind
 
 
 @pytest.mark.parametrize("names", [["a"], ["a", "standby"]], ids="-".join)
 def test_haproxy_keeps_its_settings_for_one_best_instance(start, sandbox, names):
-    """Whether a check marks the only instance down is chance, so request counts cannot show this."""
+    """Failures under loss are chance, so request counts cannot show this."""
     start(*names)
-    for kind in set(KINDS) - {"nginx"}:
+    for kind in set(KINDS) - {"nginx", "nginx-newest"}:
         old, new = (
-            (sandbox.home / f"{PORTS[kind, age]}.conf").read_text().split("default_backend")[1] for age in TEMPLATES
+            (sandbox.home / f"{PORTS[kind, age]}.conf").read_text().split("default_backend")[1].split()
+            for age in TEMPLATES
         )
         assert new == old, kind
 
@@ -157,37 +166,59 @@ def test_distant_instances_keep_their_shares(start):
         assert min(new.values()) > REQUESTS / 4, kind
 
 
-def test_standby_gets_no_request_from_nginx_if_the_primary_is_lossy(start):
-    cluster = start("a", "standby")
-    cluster.hosts[1].lose(0.3)
-    _, old, new = send(cluster)[KINDS.index("nginx")]
-    assert not new["standby"]
-    assert new["failed"] <= old["failed"] + CHANCE
+def test_link_of_800_ms_fails_no_request(start):
+    cluster = start("a", "b")
+    cluster.hosts[0].slow(0.8)
+    for kind, _, new in send(cluster):
+        assert set(new) == {"a", "b"}, kind
 
 
-def test_standby_gets_no_more_requests_if_the_primary_is_cut(start):
-    cluster = start("a", "standby")
+def test_only_instance_of_a_zone_falls_back_after_one_failed_connection(start):
+    cluster = start("a:x", "b:y")
+    proxy = cluster.hosts[0]
+    assert run_on(proxy, "curl", "-fsS", *(f"http://127.0.0.1:{port}/" for port in NEW_PORTS.values())) == "a" * 5
+    cluster.hosts[1].power_off()
+    results = json.loads(run_on(proxy, *TRAFFIC, "send", 50, *NEW_PORTS.values()))
+    for kind, port in NEW_PORTS.items():
+        assert {host for host, _ in results[str(port)]} == {"b"}, kind
+        assert max(seconds for _, seconds in results[str(port)]) < 4, kind
+
+
+def test_cut_fails_no_request_on_a_connection_that_the_client_keeps(start):
+    cluster = start("a", "b")
+    # In TCP mode, the client's connection is the instance's.
+    ports = [port for kind, port in NEW_PORTS.items() if kind != "backends-tcp"]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    sender = cluster.hosts[0].run(*TRAFFIC, "keep", *ports, **pipes)
+    assert sender.stdout.readline() == "[]\n"
     cluster.cut(*cluster.hosts[:2])
-    for kind, old, new in send(cluster):
-        # HAProxy fails over once its checks have failed, and two processes can be one check apart.
-        assert new["standby"] <= old["standby"] + (0 if kind == "nginx" else REQUESTS_PER_CHECK), kind
+    assert sender.communicate("\n", timeout=60)[0] == "[]\n"
 
 
-def test_standby_takes_over_from_primaries_that_refuse_connections(start, servers):
-    cluster = start("a", "b", "standby")
-    for host in cluster.hosts[1:3]:
-        servers[host.name].terminate()
-    curl = ["curl", "-fsS", *(f"http://127.0.0.1:{port}/" for port in PORTS.values())]
-    everywhere = (0, "standby" * len(PORTS))
-    poll("the standby responds", lambda: attempt_on(cluster.hosts[0], *curl) == everywhere, interval_s=0.5)
+@pytest.mark.parametrize("fault", ["loss", "cut", "exit"])
+def test_standby_gets_no_request_before_lookups_fail_over(start, servers, fault):
+    cluster = start("a", "standby")
+    faults = {
+        "loss": lambda: cluster.hosts[1].lose(0.3),
+        "cut": lambda: cluster.cut(*cluster.hosts[:2]),
+        "exit": servers["a"].terminate,
+    }
+    faults[fault]()
+    for kind, _, new in send(cluster):
+        assert not new["standby"], kind
 
 
-def test_post_that_may_have_been_executed_is_not_repeated(start, sandbox):
-    proxy = start("a", "b", "c").hosts[0]
-    for port in PORTS.values():
-        attempt_on(proxy, "curl", "-sS", "-XPOST", f"http://127.0.0.1:{port}/drop/{port}")
-    paths = [line.split()[1] for line in (sandbox.home / "dropped").read_text().splitlines()]
-    assert paths == [f"/drop/{port}" for port in PORTS.values()]
+@pytest.mark.parametrize("names", [["a"], ["a", "b"], ["a", "b", "c", "d"], ["a:x", "b:y"]], ids="-".join)
+def test_request_that_kills_its_worker_is_rarely_repeated_and_fails_no_other(start, sandbox, names):
+    proxy = start(*names).hosts[0]
+    for kind, port in NEW_PORTS.items():
+        url = f"http://127.0.0.1:{port}"
+        for method in "POST", "GET", "DELETE":
+            attempt_on(proxy, "curl", "-sS", f"-X{method}", f"{url}/drop/{port}")
+            assert attempt_on(proxy, "curl", "-fsS", "--fail-early", f"{url}/[1-5]")[0] == 0, kind
+            executions = (sandbox.home / "dropped").read_text().count(f"{method} /drop/{port} ")
+            may_repeat = method != "POST" and len(names) > 1 and kind.startswith("nginx")
+            assert 1 <= executions <= (3 if may_repeat else 1), f"{kind} {method}"
 
 
 def test_lossy_instance_sends_no_request_to_the_standby(start):

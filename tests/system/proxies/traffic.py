@@ -1,7 +1,8 @@
 """The two ends of a request through a proxy, as a program for isolated hosts.
 
 `traffic.py serve` responds with its host's name. `traffic.py send COUNT PORT...` sends ten requests a second to
-each local port, on new connections, and prints each port's results as JSON.
+each local port, on new connections, and prints each port's results as JSON. `traffic.py keep PORT...` opens ten
+connections to each port and makes a request on each. After a line of input, it makes another on each.
 """
 
 import asyncio
@@ -16,15 +17,15 @@ TIMEOUT_S = 10
 
 
 async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Responds to one request. For `/drop`, prints the request line and closes the connection instead."""
+    """Responds to requests. For `/drop`, prints the request line and closes the connection instead."""
     name = os.environ["SANDBOX_HOST"]
     # HAProxy's checks close their connections without a request.
     with closing(writer), suppress(OSError, asyncio.IncompleteReadError):
-        head = await reader.readuntil(b"\r\n\r\n")
-        if b" /drop" in head:
-            print(head.splitlines()[0].decode(), flush=True)
-        else:
-            writer.write(f"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {len(name)}\r\n\r\n{name}".encode())
+        while b" /drop" not in (head := await reader.readuntil(b"\r\n\r\n")):
+            writer.write(f"HTTP/1.1 200 OK\r\nContent-Length: {len(name)}\r\n\r\n{name}".encode())
+            if b"connection: close" in head.lower() or b" HTTP/1.0" in head:
+                return
+        print(head.splitlines()[0].decode(), flush=True)
 
 
 async def serve() -> None:
@@ -59,5 +60,27 @@ async def send(count: int, ports: list[int]) -> None:
     print(json.dumps({port: await result for port, result in results.items()}))
 
 
+async def keep(ports: list[int]) -> None:
+    """Prints the ports on which a request has failed, for each of the two rounds."""
+
+    async def succeeds(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
+        writer.write(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n")
+        with suppress(TimeoutError, asyncio.IncompleteReadError):
+            return b"HTTP/1.1 200" in await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), TIMEOUT_S)
+        return False
+
+    kept = [(port, await asyncio.open_connection("127.0.0.1", port)) for port in ports * 10]
+    for _ in range(2):
+        results = await asyncio.gather(*(succeeds(*streams) for _, streams in kept))
+        print(sorted({port for (port, _), result in zip(kept, results, strict=True) if not result}), flush=True)
+        sys.stdin.readline()
+
+
 if __name__ == "__main__":
-    asyncio.run(serve() if sys.argv[1] == "serve" else send(int(sys.argv[2]), [int(port) for port in sys.argv[3:]]))
+    match sys.argv[1], [int(word) for word in sys.argv[2:]]:
+        case "send", [count, *ports]:
+            asyncio.run(send(count, ports))
+        case "keep", ports:
+            asyncio.run(keep(ports))
+        case _:
+            asyncio.run(serve())

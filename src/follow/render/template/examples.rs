@@ -11,16 +11,16 @@ use regex::Regex;
 const HAPROXY: &str = r#"(?x)^(?:
     |\x20{4}use_backend\ [\w.-]+\ if\ \{\ path_beg\ /(?:[^\x00-\x20"'\\\#\x7f]|\\[\x20"'\\\#]|\\x[0-9a-f]{2})*\ \}
     |backend\ [\w.-]+
-    |\x20{4}(?:balance\ roundrobin|option\ allbackups|http-request\ disable-l7-retry\ unless\ METH_GET)
-    |\x20{4}(?:timeout\ connect\ 700ms|retries\ 9|default-server\ resolve-opts\ allow-dup-ip)
-    |\x20{4}default-server\ observe\ layer4\ error-limit\ 2\ on-error\ mark-down\ rise\ 5
-    |\x20{4}server\ [\w.-]+:[\w.-]+:spare\ [\w.:\[\]-]+:\d+\ weight\ \d+\ backup(?:\ resolvers\ system\ init-addr\ last,none)?
-    |\x20{4}server\ [\w.-]+:[\w.-]+\ [\w.:\[\]-]+:\d+\ check\ weight\ \d+(?:\ backup)?(?:\ resolvers\ system\ init-addr\ last,none)?
+    |\x20{4}option\ http-server-close
+    |\x20{4}server\ [\w.-]+:[\w.-]+(?::spare)?\ [\w.:\[\]-]+:\d+\ weight\ \d+
+        (?:\ backup|\ check\ observe\ layer4\ error-limit\ 1\ on-error\ mark-down\ rise\ 5)?
+        (?:\ resolvers\ system\ init-addr\ last,none\ resolve-opts\ allow-dup-ip)?
     |\x20{4}\#\ [^\x00-\x1f\x7f]*
 )$"#;
 const NGINX: &str = r"(?x)^(?:
     |upstream\ [\w.-]+\ \{
     |\x20{4}zone\ [\w.-]+\ \d+k;
+    |\x20{4}keepalive_requests\ 1;
     |\x20{4}server\ [\d.]+:\d+\ (?:weight=\d+(?:\ max_fails=0)?|down)(?:\ backup)?;
     |\x20{4}server\ \[[\da-fA-F.:]+\]:\d+\ (?:weight=\d+(?:\ max_fails=0)?|down)(?:\ backup)?;
     |\x20{4}\#\ [^\x00-\x1f\x7f]*
@@ -70,6 +70,7 @@ prop_compose! {
         weight in prop::sample::select(vec![0, 1, 65_535]),
         health in prop::sample::select(vec!["passing", "warning", "critical"]),
         rank in 0..3_u32,
+        left_out in prop::sample::select(vec!["", "zone", "silent", "standby"]),
     ) -> TemplateInstance {
         TemplateInstance {
             service: "x".to_owned(),
@@ -77,6 +78,7 @@ prop_compose! {
             tags: vec![tag],
             meta: [("path".to_owned(), path.clone()), (key, path)].into(),
             health: health.to_owned(),
+            left_out: left_out.to_owned(),
             id, node, address, port, weight, rank,
             ..TemplateInstance::default()
         }
@@ -102,6 +104,7 @@ fn ordinary(service: &str) -> TemplateInstance {
 fn lines(example: &str, format: EscapeFormat, more: Option<(&str, &[TemplateInstance])>) -> Vec<String> {
     let path = format!("{}/docs/examples/{example}", env!("CARGO_MANIFEST_DIR"));
     let source = std::fs::read_to_string(path).expect("the example is there");
+    let source = source.replace(r#"["web"]"#, r#"services()|map(attribute="name")|list"#);
     let mut services = vec![("cart", vec![ordinary("cart")]), ("web", vec![ordinary("web")])];
     services.extend(more.map(|(name, rows)| (name, rows.to_vec())));
     let names = services
