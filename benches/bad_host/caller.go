@@ -46,7 +46,7 @@ func main() {
 	// The time counts from when the request was due, so a late start is not hidden.
 	measure := func(due time.Time) {
 		var body string
-		options := shoal.Options{Timeout: 500 * time.Millisecond, Idempotent: true}
+		options := shoal.Options{Timeout: must(time.ParseDuration(os.Getenv("TRY_TIMEOUT_MS") + "ms")), Idempotent: true}
 		err := service.Call(context.Background(), options, func(ctx context.Context, address string) (err error) {
 			body, err = get(ctx, client, address)
 			return err

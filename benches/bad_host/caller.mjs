@@ -7,6 +7,7 @@ import { follow } from "../../docs/examples/shoal.mjs";
 
 const [name, connections, count, intervalMs] = process.argv.slice(2);
 const agent = new Agent({ keepAlive: connections === "kept" });
+const timeout = Number(process.env.TRY_TIMEOUT_MS);
 const service = await follow(name);
 
 /**
@@ -27,7 +28,7 @@ function request(address, signal) {
  * @param {number} due when the request should have started, so that a late start is not hidden
  */
 async function measure(due) {
-  const body = await service.call(request, { timeout: 500, idempotent: true }).catch((error) => {
+  const body = await service.call(request, { timeout, idempotent: true }).catch((error) => {
     console.error(error);
     return "failed";
   });

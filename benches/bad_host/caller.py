@@ -1,6 +1,7 @@
 """The benchmark's Python caller. It is also the DNS baseline, and the proxies' client. See callers.py for its usage."""
 
 import argparse
+import os
 import select
 import socket
 import sys
@@ -12,7 +13,7 @@ from contextlib import suppress
 from http.client import HTTPConnection, HTTPException
 from importlib import import_module
 
-TRY_TIMEOUT_S = 0.5
+TRY_TIMEOUT_S = int(os.environ.get("TRY_TIMEOUT_MS", "500")) / 1000
 REQUEST_TIMEOUT_S = 3
 # More than can be in flight, so that no request waits for another.
 THREADS_MAX = 100

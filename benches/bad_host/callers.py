@@ -2,7 +2,8 @@
 
 Every caller is run as `PROGRAM SERVICE new|kept COUNT INTERVAL_MS`. It follows the service, prints `ready`, and waits
 for a line on standard input. Then it sends COUNT requests, without waiting for responses unless the interval is 0. For
-each request it prints `SECONDS BODY`, where the body is the name of the server's host, or `failed`.
+each request it prints `SECONDS BODY`, where the body is the name of the server's host, or `failed`. The
+variable `TRY_TIMEOUT_MS` limits each of its tries.
 """
 
 import shutil
@@ -17,6 +18,9 @@ from servers import EXAMPLES, SERVICE, start_haproxy, start_nginx
 
 from system.harness import Sandbox
 from system.isolation.users import PYTHON
+
+# A caller's name, and whether its connections are `new` or `kept`.
+Row = tuple[str, str]
 
 HERE = Path(__file__).resolve().parent
 CALLERS = ("Python", "Rust", "Node", "Go", "HAProxy", "nginx", "DNS")
@@ -76,9 +80,10 @@ class CallerPrograms:
             **{proxy: [*python, "--host=127.0.0.1"] for proxy in PROXIES},
         }
 
-    def start(self, host: Any, name: str, connections: str, count: int, interval_ms: int) -> RunningCaller:
+    def start(self, host: Any, row: Row, count: int, interval_ms: int, try_timeout_ms: int) -> RunningCaller:
         """Starts a caller. A proxy runs on the same host as its client."""
-        command = self._commands[name]
+        name, connections = row
+        command = ["env", f"TRY_TIMEOUT_MS={try_timeout_ms}", *self._commands[name]]
         if name in PROXIES:
             port = PROXY_PORTS[name, connections]
             PROXIES[name](host, Path(tempfile.mkdtemp(dir=self._home)), port)

@@ -21,19 +21,21 @@ from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests"))
 
-from callers import CALLERS, CallerPrograms, RequestResult
+from callers import CALLERS, CallerPrograms, RequestResult, Row
 from servers import SERVICE, start_instance
 
 from system.harness import PATIENCE_S, ROOT, Sandbox, poll, programs
 from system.isolation.users import User, run_on
 
-# A caller's name, and whether its connections are `new` or `kept`.
-Row = tuple[str, str]
-
 INTERVAL_MS = 100
 # Callers open the connections that they keep during this time.
 FAULT_AFTER_S = 2
 SLOW_S = 1
+TRY_TIMEOUT_MS = 500
+# A connection and a request take two round trips, so these callers allow for them.
+SLOW_LINK, SLOW_LINK_TRY_TIMEOUT_MS = "800 ms link", 2500
+# The caller's zone has only the instance that fails.
+SECOND_ZONE = "power cut, second zone"
 WEIGHTS = {"a": 1, "b": 3, "c": 6}
 STANDBY_REQUESTS = 1000
 FAULT_ROWS: list[Row] = list(product(CALLERS, ("new", "kept")))
@@ -49,6 +51,7 @@ class Testbed:
     caller: Any
     victim: Any
     victim_server: Any
+    try_timeout_ms: int
 
 
 def deploy(testbed: Testbed) -> None:
@@ -65,6 +68,8 @@ FAULTS: dict[str, Callable[[Testbed], None]] = {
     "cut from the caller": lambda testbed: testbed.cluster.cut(testbed.caller, testbed.victim),
     "30 % loss": lambda testbed: testbed.victim.lose(0.3),
     "deployment": deploy,
+    SLOW_LINK: lambda testbed: testbed.caller.slow(0.8),
+    SECOND_ZONE: lambda testbed: testbed.victim.power_off(),
 }
 
 
@@ -78,13 +83,25 @@ class Benchmark:
 
     def measure_fault(self, fault: str, seconds: int) -> dict[Row, list[RequestResult]]:
         """Sends requests at a fixed rate, and injects the fault after `FAULT_AFTER_S`."""
-        with self._start({"a": [], "b": [], "c": []}, returned="abc") as testbed:
+        hosts, returned = (["a:x", "b:y"], "a") if fault == SECOND_ZONE else (["a", "b", "c"], "abc")
+        try_timeout_ms = SLOW_LINK_TRY_TIMEOUT_MS if fault == SLOW_LINK else TRY_TIMEOUT_MS
+        with self._start(dict.fromkeys(hosts, ()), returned, try_timeout_ms=try_timeout_ms) as testbed:
 
             def inject() -> None:
                 time.sleep(FAULT_AFTER_S)
                 FAULTS[fault](testbed)
 
             return self._send(testbed, FAULT_ROWS, seconds * 1000 // INTERVAL_MS, INTERVAL_MS, inject)
+
+    def measure_executions(self) -> dict[Row, int]:
+        """Counts how often one request runs if every instance executes it, and then drops the connection."""
+        log, counts = self._user.home / "dropped.log", {}
+        with self._start(dict.fromkeys("abc", ()), "abc", drop_log=log) as testbed:
+            for row in FAULT_ROWS:
+                log.write_text("")
+                self._send(testbed, [row], 1, 0)
+                counts[row] = log.read_text().count('"GET / ')
+        return counts
 
     def measure_weights(self, count: int) -> dict[Row, list[RequestResult]]:
         """Sends requests to instances with `WEIGHTS`."""
@@ -99,16 +116,25 @@ class Benchmark:
             return self._send(testbed, CALM_ROWS, count, 0)
 
     @contextmanager
-    def _start(self, flags: Mapping[str, Sequence[str]], returned: Iterable[str]) -> Iterator[Testbed]:
-        """Starts an instance on each host in `flags`, and waits until lookups return the hosts in `returned`."""
-        with self._user.start_cluster("caller", *flags, profile="lan") as cluster:
+    def _start(
+        self,
+        flags: Mapping[str, Sequence[str]],
+        returned: Iterable[str],
+        drop_log: Path | None = None,
+        try_timeout_ms: int = TRY_TIMEOUT_MS,
+    ) -> Iterator[Testbed]:
+        """Starts an instance on each `HOST[:ZONE]` in `flags`, and waits until lookups return those in `returned`."""
+        # Lookups assume that each zone's traffic is proportional to its hosts, so the other zone gets an idle one.
+        first, *last = ["caller:x", "idle:y"] if any(":" in name for name in flags) else ["caller"]
+        with self._user.start_cluster(first, *flags, *last, profile="lan") as cluster:
             try:
-                caller, *hosts = cluster.hosts
-                servers = [start_instance(host, *flags[host.name]) for host in hosts]
+                caller, *hosts = cluster.hosts[: len(flags) + 1]
+                pairs = zip(hosts, flags.values(), strict=True)
+                servers = [start_instance(host, *options, drop_log=drop_log) for host, options in pairs]
                 caller.wait_for(SERVICE, on=list(returned))
                 listing = ("shoal", "services", SERVICE)
                 poll("the caller knows all instances", lambda: all(h.ip in run_on(caller, *listing) for h in hosts))
-                yield Testbed(cluster, caller, hosts[0], servers[0])
+                yield Testbed(cluster, caller, hosts[0], servers[0], try_timeout_ms)
             except Exception as error:
                 error.add_note("\n".join(f"== {title}\n{log[-1000:]}" for title, log in cluster.logs().items() if log))
                 raise
@@ -121,7 +147,8 @@ class Benchmark:
         interval_ms: int,
         meanwhile: Callable[[], None] | None = None,
     ) -> dict[Row, list[RequestResult]]:
-        callers = {row: self._programs.start(testbed.caller, *row, count, interval_ms) for row in rows}
+        limits = count, interval_ms, testbed.try_timeout_ms
+        callers = {row: self._programs.start(testbed.caller, row, *limits) for row in rows}
         for caller in callers.values():
             caller.wait_until_ready()
         for caller in callers.values():
@@ -165,8 +192,10 @@ def report_faults(benchmark: Benchmark, runs: int, seconds: int) -> None:
             failed = median(count_failed(results[row]) for results in measured)
             slow = median(count_slow(results[row]) for results in measured)
             table[row].append(f"{failed:g} + {slow:g}")
+    for row, executions in benchmark.measure_executions().items():
+        table[row].append(str(executions))
     print(f"Failed + slower than {SLOW_S} s, of {seconds * 1000 // INTERVAL_MS} requests (median, runs: {runs}):\n")
-    print_table(["caller", "connections"], list(FAULTS), table.values())
+    print_table(["caller", "connections"], [*FAULTS, "executions"], table.values())
 
 
 def report_calm(benchmark: Benchmark, count: int) -> None:

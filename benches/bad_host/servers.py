@@ -15,9 +15,13 @@ SERVICE = "web"
 DRAIN = "2s"
 
 
-def start_instance(host: Any, *flags: str) -> subprocess.Popen[bytes]:
-    """Starts and registers a server that responds with its host's name. SIGTERM drains and stops it."""
-    nginx = _configure_nginx(Path(tempfile.mkdtemp()), f"server {{ listen 80; return 200 {host.name}; }}")
+def start_instance(host: Any, *flags: str, drop_log: Path | None = None) -> subprocess.Popen[bytes]:
+    """Starts and registers a server that responds with its host's name. SIGTERM drains and stops it.
+
+    With `drop_log`, the server logs each request there, and closes the connection without a response.
+    """
+    action = f"access_log {drop_log}; return 444" if drop_log else f"return 200 {host.name}"
+    nginx = _configure_nginx(Path(tempfile.mkdtemp()), f"server {{ listen 80; {action}; }}")
     holder = ["shoal", "run", SERVICE, "--port=80", f"--drain={DRAIN}", "--stop-signal=QUIT", *flags]
     process: subprocess.Popen[bytes] = host.run(*holder, "--", *nginx)
     return process

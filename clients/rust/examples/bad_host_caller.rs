@@ -11,7 +11,7 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use shoal_client::{Balancer, CallOptions, Client};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -20,7 +20,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 type HttpConnection = SendRequest<Empty<Bytes>>;
 
-const OPTIONS: CallOptions = CallOptions::new(Duration::from_millis(500)).idempotent();
+static OPTIONS: LazyLock<CallOptions> = LazyLock::new(|| {
+    let limit_ms = std::env::var("TRY_TIMEOUT_MS").ok().and_then(|text| text.parse().ok());
+    CallOptions::new(Duration::from_millis(limit_ms.expect("the benchmark sets TRY_TIMEOUT_MS"))).idempotent()
+});
 
 struct HttpCaller {
     instances: Balancer,
@@ -34,7 +37,7 @@ impl HttpCaller {
         let request = |endpoint: shoal_client::Endpoint, limit| async move {
             timeout(limit, caller.get(endpoint.to_string())).await?
         };
-        let body = self.instances.call(OPTIONS, request).await.unwrap_or_else(|_| "failed".to_owned());
+        let body = self.instances.call(*OPTIONS, request).await.unwrap_or_else(|_| "failed".to_owned());
         println!("{:.4} {}", started.elapsed().as_secs_f64(), body.trim());
     }
 
