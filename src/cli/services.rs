@@ -122,7 +122,7 @@ async fn summary(client: &Client, query: &Query, output: &mut Output<'_>) -> Res
     for name in names {
         let report = healths.get(&name);
         let has_vanished = report.is_some_and(|report| report.health == ServiceHealth::Vanished);
-        let instances = if has_vanished { Vec::new() } else { client.health(&name, query).await? };
+        let instances = if has_vanished { Vec::new() } else { listed(client, &name, query).await? };
         // The last instance was deregistered between the two requests.
         if instances.is_empty() && !has_vanished {
             continue;
@@ -238,7 +238,7 @@ async fn instances(
     query: &Query,
     output: &mut Output<'_>,
 ) -> Result<Exit, CliFailure> {
-    let found = client.health(name, query).await?;
+    let found = listed(client, name, query).await?;
     if found.is_empty() {
         if output.is_json() {
             output.json(&found.iter().map(InstanceRow::from).collect::<Vec<_>>())?;
@@ -273,6 +273,13 @@ async fn instances(
         }
     }
     Ok(Exit::Done)
+}
+
+/// The instances that match. Unlike a caller's lookup, `passing` also lists waiting standbys.
+async fn listed(client: &Client, name: &str, query: &Query) -> Result<Vec<Instance>, CliFailure> {
+    let found = client.ranked(name, query, None).await?.into_iter().map(|ranked| ranked.instance);
+    let is_on = |instance: &Instance, node: &String| instance.node.name.eq_ignore_ascii_case(node);
+    Ok(found.filter(|instance| query.node.as_ref().is_none_or(|node| is_on(instance, node))).collect())
 }
 
 /// Explains why `query` matches no instance of `name`.

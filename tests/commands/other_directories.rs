@@ -358,9 +358,9 @@ fn diff_names_what_callers_would_lose_and_what_it_cannot_see() {
         "agent/checks": {},
         "agent/members": [{}],
         "catalog/services": {"consul": [], "web": [], "db": [], "edge": []},
-        "health/service/web": entry("one", json!({"ID": "web", "Service": "web", "Port": 80, "Tags": ["v1"]}), alive.clone()),
-        "health/service/db": entry("rds", json!({"ID": "db", "Service": "db", "Port": 5432}), json!([])),
-        "health/service/edge": entry("one", json!({"ID": "edge", "Service": "edge", "Kind": "mesh-gateway"}), alive),
+        "health/service/web?ranked": entry("one", json!({"ID": "web", "Service": "web", "Port": 80, "Tags": ["v1"]}), alive.clone()),
+        "health/service/db?ranked": entry("rds", json!({"ID": "db", "Service": "db", "Port": 5432}), json!([])),
+        "health/service/edge?ranked": entry("one", json!({"ID": "edge", "Service": "edge", "Kind": "mesh-gateway"}), alive),
         "query": [{"Name": "nearest-web"}],
         "catalog/datacenters": ["shoal", "dc2"],
         "catalog/nodes": [{"Node": "one", "Meta": {"rack": "a1", "zone": "a", "consul-network-segment": ""}}],
@@ -410,7 +410,7 @@ fn diff_ignores_the_brackets_of_an_ipv6_address() {
             "agent/self" | "agent/checks" => json!({}),
             "agent/services" => json!({"web": web}),
             "catalog/services" => json!({"web": []}),
-            "health/service/web" => {
+            "health/service/web?ranked" => {
                 json!([{"Node": {"Node": "one", "Address": "127.0.0.1"}, "Service": web, "Checks": []}])
             }
             _ => json!([]),

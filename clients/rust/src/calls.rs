@@ -315,9 +315,15 @@ impl Client {
         Ok(found.into_iter().next().map(|instance| instance.node.datacenter))
     }
 
-    /// The instances of a service with their checks; empty for an unknown service.
+    /// The instances of a service with their checks; empty for an unknown service. With `query.passing`, these are the instances
+    /// to call, so waiting standbys and silent hosts are excluded.
     pub async fn health(&self, name: &str, query: &Query) -> Result<Vec<Instance>, Error> {
-        let path = format!("/v1/health/service/{}{}", encode(name), query.encoded());
+        // Without `ranked`, a waiting standby would look critical.
+        let path = if query.passing {
+            format!("/v1/health/service/{}{}", encode(name), query.encoded())
+        } else {
+            ranked_path(name, query)
+        };
         let mut instances: Vec<Instance> = self.get(&path).await?;
         if let Some(node) = &query.node {
             instances.retain(|instance| instance.node.name.eq_ignore_ascii_case(node));

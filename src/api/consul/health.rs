@@ -31,7 +31,7 @@ pub(crate) async fn service(call: &Call) -> HandlerResult {
     let listing = HealthListing::of(&call.query);
     let read = call.read_with(options, listing.index_scope(name)).await?;
     let view = &*read.view;
-    request.scope = listing.scope(view, call.caller.peer.ip());
+    request.scope = Some(listing.scope(view, call.caller.peer.ip()));
     let is_listed = |found: &&FoundInstance<'_>| match listing {
         HealthListing::All | HealthListing::Ranked => found.is_usable || !request.only_passing,
         HealthListing::Passing | HealthListing::Preferred => found.is_preferred(),
@@ -55,6 +55,7 @@ pub(crate) async fn service(call: &Call) -> HandlerResult {
                     ServiceEntry::new(found.node, found.instance, uses_last_resorts, view.datacenter());
                 match found.rank {
                     Some(rank) if listing == HealthListing::Ranked => entry.ranked(rank, found.weight),
+                    Some(rank) if rank.is_standby() => entry.waiting(),
                     _ => entry,
                 }
             },

@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// Which of the matching instances `health/service` returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HealthListing {
-    /// All, as in Consul.
+    /// All, as in Consul. A waiting standby has a critical check, because clients such as Traefik select by checks.
     All,
     /// `?passing`: the best group, by as much of the rule as `prefer_in_passing` allows.
     Passing,
@@ -41,11 +41,11 @@ impl HealthListing {
     }
 
     /// How much of the preference rule applies for a caller at this address.
-    pub(crate) fn scope(self, view: &View, caller: Option<IpAddr>) -> Option<PreferenceScope> {
+    pub(crate) fn scope(self, view: &View, caller: Option<IpAddr>) -> PreferenceScope {
         match self {
-            Self::All => None,
-            Self::Passing if !view.preference().in_passing => Some(PreferenceScope::Silence),
-            Self::Passing | Self::Preferred | Self::Ranked => Some(view.scope_for(caller)),
+            Self::All => PreferenceScope::Silence,
+            Self::Passing if !view.preference().in_passing => PreferenceScope::Silence,
+            Self::Passing | Self::Preferred | Self::Ranked => view.scope_for(caller),
         }
     }
 }

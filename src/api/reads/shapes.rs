@@ -438,6 +438,30 @@ impl<'a> ServiceEntry<'a> {
         Self { rank: Some(rank.group), left_out: rank.reason, weight: Some(weight), ..self }
     }
 
+    /// Adds the critical check of a standby to which lookups have not failed over. It depends on the request, so the
+    /// catalog does not have it.
+    pub(crate) fn waiting(mut self) -> Self {
+        self.checks.push(HealthCheck {
+            node: self.node.node,
+            check_id: "_standby",
+            name: "Standby",
+            status: model::CheckStatus::Critical.as_str(),
+            notes: "",
+            output: "it waits as a standby, because an instance with a lower priority number is usable",
+            service_id: self.service.id,
+            service_name: self.service.service,
+            service_tags: self.service.tags.clone(),
+            r#type: "",
+            interval: "",
+            timeout: "",
+            exposed_port: 0,
+            definition: Empty {},
+            create_index: self.service.create_index,
+            modify_index: self.service.modify_index,
+        });
+        self
+    }
+
     /// `last_resort` says whether last resorts count as usable for the request.
     pub(crate) fn new(
         node: &'a view::Node,

@@ -70,7 +70,7 @@ async fn own_zone_comes_first_and_standbys_last() {
     let world = two_zones(PreferenceSettings::default());
     assert_eq!(ask(&world, "ranked").await, "near spare:2:standby far:1:zone");
     assert_eq!(ask(&world, "").await, "near spare far");
-    assert_eq!(ask(&world, "passing").await, "near spare far");
+    assert_eq!(ask(&world, "passing").await, "near far");
     assert_eq!(ask(&world, "preferred").await, "near");
     world.checked_service("n1", web("near"), CheckStatus::Critical);
     assert_eq!(ask(&world, "ranked&passing").await, "spare:1:standby far");

@@ -96,7 +96,7 @@ async fn services(
     let (mut all, mut counts) = (HostServices::new(), BTreeMap::<String, usize>::new());
     let live: BTreeSet<&str> = members.iter().map(|member| member.name.as_str()).collect();
     for name in client.services().await?.keys() {
-        let path = format!("/v1/health/service/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
+        let path = format!("/v1/health/service/{}?ranked", utf8_percent_encode(name, NON_ALPHANUMERIC));
         for raw in client.get_with_index::<Vec<Value>>(&path).await?.0 {
             let instance = Instance::deserialize(&raw).ok().filter(|it| live.contains(it.node.name.as_str()));
             let Some(instance) = instance else { continue };

@@ -107,8 +107,10 @@ async fn catalog(agent: &impl Directory) -> Result<SeenCatalog, Error> {
     services.remove(PLACEHOLDER);
     // Consul's servers list themselves, and are not copied.
     let mut seen = SeenCatalog { has_servers: services.remove("consul").is_some(), ..SeenCatalog::default() };
-    let read =
-        async |name: String| agent.read::<Vec<Value>>(&format!("/v1/health/service/{}", encode(&name))).await;
+    // Without `ranked`, which Consul ignores, Shoal would report a waiting standby as critical.
+    let read = async |name: String| {
+        agent.read::<Vec<Value>>(&format!("/v1/health/service/{}?ranked", encode(&name))).await
+    };
     let mut answers = stream::iter(services.into_keys()).map(read).buffer_unordered(READS_AT_ONCE);
     while let Some((entries, _)) = answers.try_next().await? {
         for entry in &entries {

@@ -204,7 +204,7 @@ fn linked_cluster_excludes_each_closed_port_of_a_crashed_agent() {
     script(&DayPlan { has_link: true, ..DayPlan::calm(2) }, async |day| {
         let (crashed, west) = (HostId(1), day.plan.west().unwrap());
         let is_returned = async |workload| {
-            let response = get(west, &format!("{}&dc=east", health_path(workload))).await.unwrap();
+            let response = get(west, &format!("{}&ranked&dc=east", health_path(workload))).await.unwrap();
             response.instances().unwrap().iter().any(|addr| addr.ip() == ip_of(crashed))
         };
         sleep(seconds(10)).await;

@@ -23,6 +23,7 @@ pub(super) const SHARE_STEPS: usize = 8;
 const DOUBT_LOAD_MAX: u64 = 2;
 /// The last group; it contains all further ones. Envoy accepts 128 priorities, also for two clusters together.
 const GROUP_MAX: usize = 50;
+const STANDBY: &str = "standby";
 
 /// The callers whose answers prefer the zone of the agent's host.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -41,7 +42,7 @@ pub enum ZoneCallers {
 pub struct PreferenceSettings {
     /// Lookups return all usable instances.
     pub is_off: bool,
-    /// The whole rule also holds for `?passing`. Otherwise these answers only leave out silent hosts.
+    /// The whole rule also holds for `?passing`. Otherwise these answers exclude only standbys and silent hosts.
     pub in_passing: bool,
     /// For whom zones count.
     pub zone_callers: ZoneCallers,
@@ -50,10 +51,10 @@ pub struct PreferenceSettings {
 /// How much of the rule holds for an answer. Each includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PreferenceScope {
-    /// Silent hosts.
+    /// Priorities and silent hosts.
     Silence,
-    /// Priorities and flapping hosts.
-    Priority,
+    /// Flapping hosts.
+    Flapping,
     /// Zones and regions.
     Zone,
 }
@@ -69,6 +70,13 @@ pub struct InstanceRank {
     /// Why it is in a later group: `standby`, `silent`, `flapping`, `zone`, `overflow` if it is in the caller's own zone,
     /// `warning` for a caller that prefers passing instances, or `unhealthy`.
     pub reason: Option<&'static str>,
+}
+
+impl InstanceRank {
+    /// Whether it waits behind a usable instance with a lower priority number.
+    pub fn is_standby(self) -> bool {
+        self.reason == Some(STANDBY)
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,7 +103,7 @@ impl PreferenceKey {
     fn reason(self, best: Self) -> &'static str {
         match self {
             _ if self.is_unhealthy != best.is_unhealthy => "unhealthy",
-            _ if self.priority != best.priority => "standby",
+            _ if self.priority != best.priority => STANDBY,
             Self { doubt: HostDoubt::Silent, .. } if self.doubt != best.doubt => "silent",
             _ if self.doubt != best.doubt => "flapping",
             _ if self.distance == best.distance => "warning",
@@ -136,11 +144,9 @@ impl<'a> RankedCandidate<'a> {
     }
 
     fn note_priority_and_doubt(&mut self, scope: PreferenceScope) {
-        if scope >= PreferenceScope::Priority {
-            self.key.priority = self.traits.priority;
-            if self.traits.is_flapping {
-                self.key.doubt = HostDoubt::Flapping;
-            }
+        self.key.priority = self.traits.priority;
+        if scope >= PreferenceScope::Flapping && self.traits.is_flapping {
+            self.key.doubt = HostDoubt::Flapping;
         }
         if self.traits.is_silent {
             self.key.doubt = HostDoubt::Silent;
@@ -168,7 +174,7 @@ impl View {
                 ZoneCallers::All => true,
                 ZoneCallers::Xds => false,
             };
-        if has_zones { PreferenceScope::Zone } else { PreferenceScope::Priority }
+        if has_zones { PreferenceScope::Zone } else { PreferenceScope::Flapping }
     }
 
     /// Like [`Self::service_index`], but it also rises when the ranks of the instances may have changed.
@@ -238,9 +244,6 @@ impl View {
             let tier_of = |it: &RankedCandidate<'_>| (it.key.is_unhealthy, it.key.priority);
             for tier in sorted.chunk_by_mut(|a, b| tier_of(a) == tier_of(b)) {
                 let tolerated = self.tolerate_doubts(tier);
-                if scope == PreferenceScope::Silence && tolerated != HostDoubt::Silent {
-                    self.keep_needed_primaries(tier);
-                }
                 let mixes_silent =
                     tolerated == HostDoubt::Silent && tier.iter().any(|it| !it.traits.is_silent);
                 if let Some(census) = &self.zones
@@ -260,21 +263,6 @@ impl View {
         for (number, group) in sorted.chunk_by_mut(|a, b| a.key == b.key).enumerate().skip(1) {
             let rank = InstanceRank { group: number.min(GROUP_MAX), reason: Some(group[0].key.reason(best)) };
             group.iter_mut().for_each(|it| it.rank = rank);
-        }
-    }
-
-    /// A caller that gets all priorities chooses among them itself. Standbys must not displace silent primaries, so it gets
-    /// the primaries that the whole rule would keep.
-    fn keep_needed_primaries(&self, all: &mut [&mut RankedCandidate<'_>]) {
-        if all.iter().all(|candidate| !candidate.traits.is_silent) {
-            return;
-        }
-        let priority = |candidate: &&mut RankedCandidate<'_>| candidate.traits.priority;
-        all.sort_by_key(priority);
-        if let Some(primaries) = all.chunk_by_mut(|a, b| priority(a) == priority(b)).next()
-            && self.tolerate_doubts(primaries) == HostDoubt::Silent
-        {
-            primaries.iter_mut().for_each(|primary| primary.key.doubt = HostDoubt::None);
         }
     }
 

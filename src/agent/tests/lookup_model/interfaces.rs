@@ -29,7 +29,8 @@ pub(super) type Shown = BTreeSet<String>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Interface {
-    /// `?passing`, `?preferred` or `?ranked`, and whether the caller is on another host.
+    /// `?passing`, `?preferred`, `?ranked`, or `?stale` for a client that drops critical entries itself, and
+    /// whether the caller is on another host.
     Http(&'static str, bool),
     /// The record type, and whether the name is that of a prepared query.
     Dns(Rtype, bool),
@@ -46,7 +47,7 @@ pub(super) enum Interface {
 impl Interface {
     pub(super) fn draw(rng: &mut SmallRng) -> Self {
         match rng.random_range(0..40) {
-            0..12 => Self::Http(pick(rng, &["passing", "preferred", "ranked"]), rng.random()),
+            0..12 => Self::Http(pick(rng, &["passing", "preferred", "ranked", "stale"]), rng.random()),
             12..24 => Self::Dns(pick(rng, &[Rtype::A, Rtype::AAAA, Rtype::SRV]), rng.random_bool(0.3)),
             24..28 => Self::PreparedQuery,
             28..32 => Self::Xds,
@@ -91,6 +92,15 @@ impl Interface {
                     any.has_zone_preference
                 };
                 let any = ModelRequest { has_zone_preference, ..any };
+                if listing == "stale" {
+                    return ModelRequest {
+                        only_passing: false,
+                        only_priority: true,
+                        named_port: false,
+                        node: None,
+                        ..any
+                    };
+                }
                 if listing != "passing" {
                     return ModelRequest { chooses_one: rng.random_bool(0.3), ..any };
                 }
@@ -378,7 +388,10 @@ async fn health(
             .map(|it| format!("{} x{}", it["Service"]["Port"], it["Weight"]))
             .collect();
     }
-    entries.map(|it| it["Service"]["Port"].to_string()).collect()
+    let is_usable =
+        |entry: &&Value| entry["Checks"].as_array().unwrap().iter().all(|it| it["Status"] != "critical");
+    let used = entries.filter(|entry| listing != "stale" || is_usable(entry));
+    used.map(|it| it["Service"]["Port"].to_string()).collect()
 }
 
 /// Defines the prepared query `q`.

@@ -35,6 +35,8 @@ pub(super) struct ModelRequest {
     pub(super) clusters: AskedClusters,
     /// As `?passing` without `prefer_in_passing`.
     pub(super) only_silence: bool,
+    /// As a client that reads the checks itself.
+    pub(super) only_priority: bool,
     pub(super) has_zone_preference: bool,
     pub(super) chooses_one: bool,
 }
@@ -107,7 +109,10 @@ fn in_cluster(catalog: &ModelCatalog, cluster: &ModelCluster, request: &ModelReq
     let mut found = usable(cluster, request);
     // Step 3.
     let lowest = found.iter().map(|it| it.priority).min();
-    found.retain(|it| !is_whole || Some(it.priority) == lowest);
+    found.retain(|it| !applies || Some(it.priority) == lowest);
+    if request.only_priority {
+        return vec![weighted(found, request)];
+    }
     // Step 4.
     found.retain(|it| match request.address {
         AskedAddress::Any => true,
@@ -130,14 +135,7 @@ fn in_cluster(catalog: &ModelCatalog, cluster: &ModelCluster, request: &ModelReq
         && let Some(enough) =
             [steady, not_silent].into_iter().find(|rest| 2 * 8 * total(rest) >= eighths * total(&found))
     {
-        let primaries = |all: &Instances<'_>| {
-            total(&all.iter().copied().filter(|instance| Some(instance.priority) == lowest).collect())
-        };
-        let needs_silent = request.only_silence && 2 * 8 * primaries(&enough) < eighths * primaries(&found);
-        found.retain(|instance| {
-            enough.iter().any(|kept| kept.number == instance.number)
-                || (needs_silent && Some(instance.priority) == lowest)
-        });
+        found = enough;
     }
     // Step 6.
     let is_mixed = found.iter().any(|it| is_silent(it)) && found.iter().any(|it| !is_silent(it));

@@ -55,13 +55,18 @@ async fn compare(day: &Day, host: &DayHost, cluster: &[&DayHost]) -> Result<(), 
             let endpoints = text.as_ref()?.split(';').nth(workload as usize)?.split_whitespace();
             Some(endpoints.map(|word| word.parse().map_err(|_| word.to_owned())).collect())
         };
-        // Only `?passing` lists the standbys.
+        // Only `?ranked` lists the standbys.
         let preferred =
             wanted.iter().copied().take(if workload == Workload::Db { 1 } else { usize::MAX }).collect();
         let answers = [
             (
                 DayRule::HttpRecovery,
                 get(id, &health_path(workload)).await.map(|response| response.instances()),
+                &preferred,
+            ),
+            (
+                DayRule::HttpRecovery,
+                get(id, &(health_path(workload) + "&ranked")).await.map(|response| response.instances()),
                 &wanted,
             ),
             (DayRule::DnsRecovery, dig(id, &format!("{name}.service.consul")).await, &preferred),

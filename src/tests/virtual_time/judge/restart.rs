@@ -25,7 +25,7 @@ const STAMPED_AFTER: Duration = Duration::from_secs(6);
 struct RemoteInstances {
     /// Those without a critical check.
     usable: Addresses,
-    /// Those that `?passing` returns, and DNS too unless it prefers another priority.
+    /// Those that `?passing` returns, and DNS too.
     returned: Addresses,
     age: Duration,
 }
@@ -34,7 +34,7 @@ struct RemoteInstances {
 async fn ask(host: HostId) -> Option<RemoteInstances> {
     let mut found = RemoteInstances::default();
     for workload in Workload::ALL {
-        let all = get(host, &format!("/v1/health/service/{}", workload.name())).await?;
+        let all = get(host, &format!("/v1/health/service/{}?ranked", workload.name())).await?;
         let state = all.header("x-shoal-catalog");
         // The caller notices if the saved catalog should have had this service.
         if all.status == 500 && state == Some("restored") {
@@ -52,9 +52,7 @@ async fn ask(host: HostId) -> Option<RemoteInstances> {
         }
         let passing = get(host, &health_path(workload)).await?.instances().ok()?;
         let resolved = dig(host, &format!("{}.service.consul", workload.name())).await?.ok()?;
-        found
-            .returned
-            .extend(passing.iter().filter(|addr| workload == Workload::Db || resolved.contains(addr)));
+        found.returned.extend(passing.iter().filter(|addr| resolved.contains(addr)));
     }
     for addresses in [&mut found.usable, &mut found.returned] {
         addresses.retain(|addr| host_at(addr.ip()) != Some(host));

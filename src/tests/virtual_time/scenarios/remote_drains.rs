@@ -27,7 +27,7 @@ async fn listed(host: HostId) -> Option<ListedDrains> {
 }
 
 async fn databases(host: HostId, query: &str) -> Option<Addresses> {
-    get(host, &format!("/v1/health/service/db?passing{query}")).await?.instances().ok()
+    get(host, &format!("/v1/health/service/db?passing&ranked{query}")).await?.instances().ok()
 }
 
 fn undrained(drains: &ListedDrains) -> impl Iterator<Item = HostId> {

@@ -25,7 +25,7 @@ pub use request::{ClusterFailover, InstanceFilter, LookupRequest};
 
 use super::View;
 use super::last_resort::needs_last_resort;
-use super::preference::{InstanceRank, PreferenceScope, RankTraits, RankedCandidate};
+use super::preference::{InstanceRank, RankTraits, RankedCandidate};
 use super::table::{Instance, Node};
 use crate::model::{Health, Port, PortTrouble, Rtt, ServiceText};
 use std::sync::Arc;
@@ -227,8 +227,8 @@ impl View {
     ) -> Vec<ContenderPlace> {
         let scope = request.scope.filter(|_| self.applies_preference(service));
         let priority = |(contender, _): (&LookupContender, u64)| match scope {
-            Some(PreferenceScope::Priority | PreferenceScope::Zone) => contender.traits.priority,
-            Some(PreferenceScope::Silence) | None => 0,
+            Some(_) => contender.traits.priority,
+            None => 0,
         };
         let in_family = all.clone().filter(|(contender, _)| contender.is_in_family);
         if in_family.clone().map(priority).min() != all.clone().map(priority).min() {

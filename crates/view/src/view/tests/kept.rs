@@ -65,7 +65,7 @@ fn change(world: &mut World, kind: u32, failing: f64, random: &mut SmallRng) {
 }
 
 fn requests() -> Vec<LookupRequest> {
-    let scopes = [None, Some(PreferenceScope::Silence), Some(PreferenceScope::Priority)];
+    let scopes = [None, Some(PreferenceScope::Silence), Some(PreferenceScope::Flapping)];
     let mut all = Vec::from(scopes.map(|scope| LookupRequest::new("web", scope)));
     all.extend(
         ["web", "rare.web", "rare.web"].map(|name| LookupRequest::dotted(name, PreferenceScope::Zone)),
