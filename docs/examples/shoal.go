@@ -220,11 +220,16 @@ func (s *Service) Call(ctx context.Context, options Options, request func(ctx co
 		}
 		tried[address]++
 		// Any connection may have carried the request, even if the error is from a later redirect or retry.
-		var askedInstance, connected atomic.Bool
+		var askedInstance, connected, dialedAtOnce atomic.Bool
+		// Other libraries use a kept connection unseen, and dial again after a pause if that breaks.
+		began := time.Now()
+		dials := func() { dialedAtOnce.CompareAndSwap(false, time.Since(began) < 5*time.Millisecond) }
 		tryCtx, cancel := context.WithTimeout(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-			GetConn:     func(server string) { askedInstance.Store(strings.EqualFold(server, address)) },
-			GotConn:     func(httptrace.GotConnInfo) { connected.Store(true) },
-			ConnectDone: func(_, _ string, err error) { connected.CompareAndSwap(false, err == nil && !askedInstance.Load()) },
+			GetConn:      func(server string) { askedInstance.Store(strings.EqualFold(server, address)) },
+			GotConn:      func(httptrace.GotConnInfo) { connected.Store(true) },
+			DNSStart:     func(httptrace.DNSStartInfo) { dials() },
+			ConnectStart: func(_, _ string) { dials() },
+			ConnectDone:  func(_, _ string, err error) { connected.CompareAndSwap(false, err == nil && !askedInstance.Load()) },
 		}), options.Timeout)
 		err = request(tryCtx, address)
 		timedOut := tryCtx.Err() != nil
@@ -236,7 +241,8 @@ func (s *Service) Call(ctx context.Context, options Options, request func(ctx co
 		if deadline, ok := ctx.Deadline(); err == nil || ctx.Err() != nil || (ok && time.Until(deadline) <= 0) {
 			break
 		}
-		unsent := errors.Is(err, ErrTryAnother) || (!connected.Load() && (askedInstance.Load() || isDialError(err, address)))
+		cannotConnect := askedInstance.Load() || (dialedAtOnce.Load() && isDialError(err, address))
+		unsent := errors.Is(err, ErrTryAnother) || (cannotConnect && !connected.Load())
 		if !unsent && !timedOut && !isBroken(err, askedInstance.Load()) {
 			break
 		}

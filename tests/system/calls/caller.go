@@ -16,17 +16,37 @@ import (
 	"example.com/cart/shoal"
 )
 
+// redial does what go-redis does by default: if a connection from its pool breaks, it pauses and dials again.
+func redial(ctx context.Context, address string) error {
+	if pooled, err := net.DialTimeout("tcp", address, 100*time.Millisecond); err == nil && exchange(pooled) != nil {
+		time.Sleep(8 * time.Millisecond)
+	} else if err == nil {
+		return nil
+	}
+	return dial(ctx, address)
+}
+
+func dial(ctx context.Context, address string) error {
+	connection, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return err
+	}
+	return exchange(connection)
+}
+
+func exchange(connection net.Conn) error {
+	defer connection.Close()
+	connection.SetDeadline(time.Now().Add(time.Second))
+	fmt.Fprint(connection, "POST / HTTP/1.1\r\n\r\n")
+	_, err := connection.Read(make([]byte, 1))
+	return err
+}
+
 func request(ctx context.Context, address string) error {
 	if os.Args[1] == "net" {
-		connection, err := new(net.Dialer).DialContext(ctx, "tcp", address)
-		if err != nil {
-			return err
-		}
-		defer connection.Close()
-		connection.SetDeadline(time.Now().Add(time.Second))
-		fmt.Fprint(connection, "POST / HTTP/1.1\r\n\r\n")
-		_, err = connection.Read(make([]byte, 1))
-		return err
+		return dial(ctx, address)
+	} else if os.Args[1] == "net-redialling" {
+		return redial(ctx, address)
 	}
 	if os.Args[1] == "http-without-context" {
 		ctx = context.Background()

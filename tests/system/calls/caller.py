@@ -81,10 +81,15 @@ def with_connectrpc(address, timeout):
     client.execute_unary(request=empty(), method=charge)
 
 
-def with_redis(address, timeout):
-    once = library("redis.retry").Retry(library("redis.backoff").NoBackoff(), 0)
-    with library().Redis(*address, socket_timeout=timeout, socket_connect_timeout=timeout, retry=once) as client:
+def with_redis(address, timeout, retries=0):
+    retry = library("redis.retry").Retry(library("redis.backoff").NoBackoff(), retries)
+    with library().Redis(*address, socket_timeout=timeout, socket_connect_timeout=timeout, retry=retry) as client:
         client.incr("orders")
+
+
+def with_redis_retrying(address, timeout):
+    """The default also retries, but after random pauses."""
+    with_redis(address, timeout, 1)
 
 
 def with_psycopg(address, _timeout):

@@ -71,13 +71,15 @@ _HAS_SENT: dict[str, Callable[[_Locals], object]] = {
     "requests.sessions.resolve_redirects": lambda _: True,
     "requests.hooks.dispatch_hook": lambda _: True,
     "httpx._client._send_handling_redirects": lambda names: names["history"],
+    "redis.connection.send_packed_command": lambda _: True,
+    "redis.asyncio.connection.send_packed_command": lambda _: True,
     "aiohttp.client._request": _has_aiohttp_sent,
     "aiohttp.client_middleware_digest_auth.__call__": lambda names: names["retry_count"],
 }
 # Installed packages that repeat a request only in the functions above.
 _KNOWN_PACKAGES = {
     *("urllib3", "requests", "httpx", "httpcore", "aiohttp", "redis", "psycopg", "asyncpg", "pymysql", "sqlalchemy"),
-    *("aiohappyeyeballs", "anyio", "async_timeout", "gevent", "uvloop", "shoal"),
+    *("aiohappyeyeballs", "anyio", "async_timeout", "gevent", "uvloop"),
     *("ddtrace", "elasticapm", "newrelic", "opentelemetry", "sentry_sdk", "wrapt"),
 }
 # An established connection can also end with a refusal, but only once TCP gives up, which takes longer than this.
@@ -94,7 +96,8 @@ def package_of(module: str) -> str:
 def was_never_sent(links: Sequence[BaseException], address: Address, elapsed: float) -> bool:
     """Return whether an error and its causes show that the first connection to `address` has failed."""
     frames = [frame for link in links for frame, _ in traceback.walk_tb(link.__traceback__)]
-    if _has_unknown_library(frames):
+    libraries = _libraries_in(frames)
+    if not libraries <= _KNOWN_PACKAGES:
         return False
     functions = [(f"{frame.f_globals.get('__name__')}.{frame.f_code.co_name}", frame) for frame in frames]
     try:
@@ -108,19 +111,21 @@ def was_never_sent(links: Sequence[BaseException], address: Address, elapsed: fl
     except (AttributeError, KeyError, TypeError, ValueError):
         return False
     # `socket.connect` and uvloop are compiled, so their arguments are not in the traceback.
+    if not libraries <= {"asyncpg", "uvloop"}:
+        return False
     code = frames[-1].f_code
     was_connecting = "connect" in code.co_names or code.co_name.endswith("create_connection")
     is_refusal = isinstance(links[-1], ConnectionRefusedError) and elapsed < _REFUSAL_SECONDS_MAX
     return was_connecting and is_refusal and _refuses(address, elapsed + _CONFIRMATION_SLACK_SECONDS)
 
 
-def _has_unknown_library(frames: Sequence[FrameType]) -> bool:
+def _libraries_in(frames: Sequence[FrameType]) -> set[str]:
     packages = [package_of(frame.f_globals.get("__name__", "")) for frame in frames]
     # The first function that `call` has called is the application's, which may be an installed package too.
     application = next((package for package in packages if package != "shoal"), "")
     is_installed = ("-packages" in frame.f_code.co_filename for frame in frames)
     installed = {package for package, is_it in zip(packages, is_installed) if is_it}
-    return bool(installed - _KNOWN_PACKAGES - {application})
+    return installed - {application, "shoal"}
 
 
 def _refuses(address: Address, timeout: float) -> bool:
