@@ -77,7 +77,7 @@ def start(sandbox, shoal, servers):
 
     def start(*names):
         # Zones need a caller each, or lookups would spread the proxy's requests over all of them.
-        callers = ["proxy:x", "idle:y"] if ":" in names[0] else ["proxy"]
+        callers = ["proxy:x", *(f"idle{n}:y" for n in range(len(names) - 1))] if ":" in names[0] else ["proxy"]
         cluster = client.Sandbox([callers[0], *names, *callers[1:]], isolate=True, profile="lan", binary=shoal)
         proxy, *hosts = sandbox.cleanup.enter_context(cluster).hosts
         hosts = hosts[: len(names)]
@@ -182,6 +182,16 @@ def test_only_instance_of_a_zone_falls_back_after_one_failed_connection(start):
     for kind, port in NEW_PORTS.items():
         assert {host for host, _ in results[str(port)]} == {"b"}, kind
         assert max(seconds for _, seconds in results[str(port)]) < 4, kind
+
+
+def test_bad_request_fails_no_other_while_the_other_zone_is_unreachable(start):
+    cluster = start("a:x", "b:y", "c:y", "d:y")
+    proxy = cluster.hosts[0]
+    for host in cluster.hosts[2:5]:
+        cluster.cut(proxy, host)
+    for kind, port in NEW_PORTS.items():
+        attempt_on(proxy, "curl", "-sS", "-XPOST", f"http://127.0.0.1:{port}/drop")
+        assert attempt_on(proxy, "curl", "-fsS", f"http://127.0.0.1:{port}/[1-5]") == (0, "a" * 5), kind
 
 
 def test_cut_fails_no_request_on_a_connection_that_the_client_keeps(start):
