@@ -25,7 +25,7 @@ from system.harness import Sandbox
 from system.isolation.users import ORDINARY_UID, PYTHON, User
 
 HOSTS = ("caller", "a", "b", "c", "other")
-PORTS = {"web": 80, "db": 81}
+PORTS = {"web": 80, "db": 81, "bare": 82}
 CHECK_INTERVAL_S = 2
 CHECK_TIMEOUT_S = 1
 PORT_CHECK_INTERVAL_S = 10
@@ -79,7 +79,7 @@ class Testbed:
         self.victim_server = start_instance(self.victim, "web")
         start_instance(b, "web")
         start_instance(c, "web")
-        start_instance(self.victim, "db")
+        self.primary = start_instance(self.victim, "db")
         start_instance(b, "db", "--priority=1")
         for lookup in ALL_THREE, PRIMARY:
             self.caller.wait_for(lookup.service, on=lookup.hosts)
@@ -148,10 +148,21 @@ def failover_rows(fault: str) -> list[tuple[str, str]]:
 
 
 def exit_without_agent(testbed: Testbed) -> list[float]:
-    """Lets the server exit between two port checks."""
+    """Lets the primary exit between two port checks."""
     testbed.victim.kill_agent()
     time.sleep(SETTLE_S + testbed.phase * PORT_CHECK_INTERVAL_S)
-    return testbed.time_until(OTHER_TWO, after=lambda: testbed.victim_server.send_signal(EXIT))
+    return testbed.time_until(STANDBY, after=lambda: testbed.primary.send_signal(EXIT))
+
+
+def exit_without_holder(testbed: Testbed, *flags: str) -> list[float]:
+    """Kills one of three servers that `shoal register` has registered."""
+    hosts = testbed.cluster.hosts[1:4]
+    servers = [host.run(PYTHON, "-S", "-c", SERVER, PORTS["bare"]) for host in hosts]
+    for host in hosts:
+        host.run("shoal", "register", "bare", f"--port={PORTS['bare']}", *flags)
+    testbed.caller.wait_for("bare", on=ALL_THREE.hosts)
+    time.sleep(SETTLE_S + testbed.phase)
+    return testbed.time_until(Lookup("bare", OTHER_TWO.hosts), after=lambda: servers[0].send_signal(EXIT))
 
 
 def partition_and_heal(testbed: Testbed) -> list[float]:
@@ -167,6 +178,11 @@ SCENARIOS = [
         [("A server exits under `shoal run`", "the other two instances")],
         lambda bed: bed.time_until(OTHER_TWO, after=lambda: bed.victim_server.send_signal(EXIT)),
     ),
+    Scenario(
+        [("A server exits without `shoal run`, with a default check", "the other two instances")],
+        lambda bed: exit_without_holder(bed, f"--check-http=http://127.0.0.1:{PORTS['bare']}/"),
+    ),
+    Scenario([("A server exits without `shoal run`, with no check", "the other two instances")], exit_without_holder),
     Scenario(
         [("A server hangs, and its check times out", "the other two instances")],
         lambda bed: bed.time_until(OTHER_TWO, after=lambda: bed.victim_server.send_signal(HANG)),
@@ -189,11 +205,10 @@ SCENARIOS = [
         format_changed,
     ),
     Scenario(
-        [("An agent crashes", "all three instances")],
-        lambda bed: bed.share_changed(after=bed.victim.kill_agent),
-        format_changed,
+        [("An agent crashes", "the other two instances, and still the primary")],
+        lambda bed: bed.time_until(OTHER_TWO, PRIMARY, after=bed.victim.kill_agent)[:1],
     ),
-    Scenario([("A server exits while its agent is down", "the other two instances")], exit_without_agent),
+    Scenario([("A primary exits while its agent is down", "the standby instead of the primary")], exit_without_agent),
     Scenario(
         [
             *failover_rows("A partition cuts off two hosts"),

@@ -13,7 +13,7 @@ from http.client import HTTPConnection
 from fleet import Fleet
 from hosts import DNS_PORT, HTTP_PORT, REQUEST_ERRORS, TIMEOUT_S, StormHost, request
 
-COLUMNS = ("empty", "stale", "error")
+COLUMNS = ("empty", "stale", "alone", "error")
 # Random intervals sample outages without bias, even those shorter than one interval.
 INTERVAL_S = (0.25, 0.75)
 # How long a starting agent may refuse connections.

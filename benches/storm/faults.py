@@ -145,6 +145,10 @@ def sabotage(fleet: Fleet, _hosts: list[StormHost], _rng: Random) -> None:
     sleep(5)
     solo.host.call("PUT", f"/v1/agent/service/maintenance/{solo.port}?enable=false")
     fleet.repair(web)
+    fleet.set_defect(solo, "drained")
+    solo.host.call("PUT", f"/v1/agent/service/maintenance/{solo.port}?enable=false")
+    sleep(5)
+    fleet.repair(solo)
     assert web.host.agent
     with frozen(web.host.agent):
         sleep(3)

@@ -61,7 +61,7 @@ class Fleet:
         return not instance.defects and (self._services_cross or not self._are_apart(caller, instance.host))
 
     def judge(self, caller: StormHost, service: str, sent: float, ports: set[int]) -> str | None:
-        """What is wrong with the response to a lookup that began at `sent`: `empty`, `stale` or nothing."""
+        """What is wrong with the response to a lookup that began at `sent`: `empty`, `stale`, `alone` or nothing."""
         since = self._since
         for instance in self.instances:
             if instance.service != service:
@@ -69,7 +69,8 @@ class Fleet:
             if not ports and sent - since.get((caller, instance, True), sent) >= RETURN_WITHIN_S:
                 return "empty"
             if instance.port in ports and sent - since.get((caller, instance, False), sent) >= WITHDRAW_WITHIN_S:
-                return "stale"
+                others = (other for other in self.instances if other.service == service)
+                return "stale" if any(self.is_usable(other, caller) for other in others) else "alone"
         return None
 
     def instance_on(self, host: StormHost) -> Instance:

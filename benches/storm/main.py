@@ -7,6 +7,7 @@ of the faults, their victims and their durations. The results are seconds, summe
 
   empty  no instance was returned, although one had been usable for 5 s
   stale  a returned instance had been stopped, frozen, failing, drained, deregistered or unreachable for 3 s
+  alone  the same, but the service had no usable instance, so no result could have helped the caller
   error  the local agent was running, but returned an error or did not respond within 2 s
 """
 
