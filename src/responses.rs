@@ -198,8 +198,8 @@ pub(crate) fn loopback_warning(address: &str, port: u16, node: IpAddr) -> Option
         Err(_) => format!("{address}:{port}"),
     };
     Some(format!(
-        "other hosts also receive {endpoint}, a loopback address that leads each of them to itself: without an address (--address) they \
-         receive this node's address, {node}"
+        "only this host receives {endpoint}, because it is a loopback address: without an address (--address), all hosts receive \
+         this node's address, {node}"
     ))
 }
 

@@ -137,7 +137,7 @@ fn readers_return_exactly_what_serves_after_any_three_faults() {
 
         let has_power = sequence.iter().all(|(_, fault)| *fault != PowerOffHost);
         for reader in &hosts.readers {
-            let mut returned = hosts.world.given_out(*reader).expect("the reader runs");
+            let mut returned = hosts.world.usable(*reader).expect("the reader runs");
             let mut web = returned.remove("web").unwrap_or_default();
             let mut expected: Vec<_> = hosts.readers.iter().map(|host| hosts.web_of(*host)).collect();
             if has_power && (is_reached || web.contains(&hosts.web_of(hosts.owner))) {

@@ -20,7 +20,7 @@ fn calm(name: &str, seed: u64) -> (World, Vec<HostId>) {
 /// The `readers` that return an instance of `owner`.
 fn returning(world: &World, readers: &[HostId], owner: HostId) -> BTreeSet<HostId> {
     let returns = |reader: &HostId| {
-        let given = world.given_out(*reader).expect("the agent runs");
+        let given = world.usable(*reader).expect("the agent runs");
         given.values().flatten().any(|addr| addr.ip() == world.addr(owner).ip())
     };
     readers.iter().copied().filter(returns).collect()

@@ -45,7 +45,7 @@ pub struct Register {
     #[command(flatten)]
     checks: CheckFlags,
 
-    /// Initial status of the checks [default: passing with --check-ttl, critical otherwise]
+    /// Initial status of the checks [default: critical, but passing for --check-ttl without --single-writer]
     #[arg(long, value_parser = args::status())]
     status: Option<CheckStatus>,
 
@@ -73,6 +73,8 @@ pub(super) async fn register(args: Register, output: &mut Output<'_>) -> Result<
     }
     service_name::check_registration(&args.name, &definition, output)?;
     let place = AddressArgument::of(&definition);
+    let starts_passing = args.check_ttl.is_some() && !definition.single_writer;
+    let awaits_heartbeat = args.check_ttl.is_some() && !starts_passing && args.status.is_none();
     let mut service = definition.service(&args.name);
     if let Some(ttl) = args.check_ttl {
         service = service.ttl(ttl);
@@ -87,10 +89,12 @@ pub(super) async fn register(args: Register, output: &mut Output<'_>) -> Result<
     place.print_notes(registration.id(), &args.name, known.as_ref(), output);
     if !output.is_quiet() {
         print_warning(&client, output);
+        if awaits_heartbeat && known.is_none() {
+            output.note(format!("a single writer is critical until `shoal heartbeat {}`", registration.id()));
+        }
     }
     if output.is_json() {
-        let first =
-            if bare || args.check_ttl.is_some() { CheckStatus::Passing } else { CheckStatus::Critical };
+        let first = if bare || starts_passing { CheckStatus::Passing } else { CheckStatus::Critical };
         let status = args.status.unwrap_or(first);
         output.json(&json!({"id": registration.id(), "service": args.name, "status": status}))?;
     } else {

@@ -277,9 +277,11 @@ async fn instances(
 
 /// The instances that match. Unlike a caller's lookup, `passing` also lists waiting standbys.
 async fn listed(client: &Client, name: &str, query: &Query) -> Result<Vec<Instance>, CliFailure> {
-    let found = client.ranked(name, query, None).await?.into_iter().map(|ranked| ranked.instance);
-    let is_on = |instance: &Instance, node: &String| instance.node.name.eq_ignore_ascii_case(node);
-    Ok(found.filter(|instance| query.node.as_ref().is_none_or(|node| is_on(instance, node))).collect())
+    let mut found = client.health(name, &Query { passing: false, ..query.clone() }).await?;
+    found.retain(|instance| {
+        !query.passing || instance.health() == Health::Passing || instance.is_last_resort()
+    });
+    Ok(found)
 }
 
 /// Explains why `query` matches no instance of `name`.

@@ -92,6 +92,16 @@ impl Wait {
                 _ => return Ok(Ok(instance)),
             });
         }
+        if why.is_none() && !other.is_empty() {
+            let held = client.held_ids().await.unwrap_or_default();
+            let mut holders = held.iter().flat_map(|instance| &instance.holders);
+            if holders.any(|holder| Some(holder.port) == self.port && holder.role != "current") {
+                why = Some(format!(
+                    "its command has not opened the port or fails a check, so this host has{}",
+                    &other[1..]
+                ));
+            }
+        }
         Ok(Err(why.unwrap_or_else(|| format!("this host has no such instance{other}"))))
     }
 }

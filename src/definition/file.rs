@@ -6,6 +6,7 @@
 use super::check::{self, RawCheck, define_alone};
 use super::json::{DecodeError, Json, KeyLocation, Path};
 use super::notations::{self, Note, adapt_check, adapt_service};
+use super::options::check_options;
 use super::service::{self, RawService};
 use crate::model::{CheckDefinition, CheckKind, CheckTarget, ServiceDefinition, TextError};
 
@@ -120,7 +121,8 @@ pub(crate) fn read(
         check_target(&check, value, &mut note);
     }
     let definition = service::define(raw).map_err(|failure| refused(&value, &failure.text, notation))?;
-    if let Err(why) = definition.service.check_texts() {
+    if let Err(why) = definition.service.check_texts().and_then(|()| check_options(&definition.service.meta))
+    {
         return Err(Refusal { others: remarks, ..invalid_text(&value, &why, notation) });
     }
     Ok((ParsedDefinition::Service(Box::new(definition)), remarks))
@@ -172,14 +174,20 @@ fn invalid_text(value: &Json, why: &TextError, notation: Notation) -> Refusal {
 
 /// The id or the name of a definition as written, for messages about a definition that could not be parsed.
 pub(crate) fn title(value: &Json) -> Option<&str> {
+    text_of(value, "id").or_else(|| text_of(value, "name"))
+}
+
+/// The instance of a check that could not be parsed.
+pub(crate) fn instance_of_check(value: &Json) -> Option<&str> {
+    text_of(value, "service_id").or_else(|| text_of(value, "serviceid"))
+}
+
+fn text_of<'a>(value: &'a Json, key: &str) -> Option<&'a str> {
     let Json::Object(fields) = value else { return None };
-    let text = |key: &str| {
-        fields.iter().find_map(|(k, v)| match v {
-            Json::Text(text) if k.eq_ignore_ascii_case(key) && !text.is_empty() => Some(text.as_str()),
-            _ => None,
-        })
-    };
-    text("id").or_else(|| text("name"))
+    fields.iter().find_map(|(k, v)| match v {
+        Json::Text(text) if k.eq_ignore_ascii_case(key) && !text.is_empty() => Some(text.as_str()),
+        _ => None,
+    })
 }
 
 /// Whether the check runs a program.

@@ -12,6 +12,7 @@ mod invalid;
 pub(crate) mod json;
 pub(crate) mod lines;
 pub(crate) mod notations;
+pub(crate) mod options;
 pub(crate) mod relayed;
 mod service;
 mod target;

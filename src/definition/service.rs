@@ -3,6 +3,7 @@
 use super::Invalid;
 use super::check::{RawCheck, check_address};
 use super::json::{DecodeError, Field, Json, Object, Path};
+use super::options::{check_options, is_port_check};
 use super::{decode_failed, parse};
 use crate::model::{
     ALL_INSTANCES_KEY, CheckDefinition, CheckId, CheckKind, Extensions, HANDSHAKE_ONLY, InstanceId,
@@ -165,12 +166,16 @@ pub(crate) fn service_registration(body: &[u8]) -> Result<ServiceDefinition, Inv
         let service = definition.service.name.as_str();
         tracing::warn!(%service, "Connect is not supported: the service is registered without it");
     }
-    definition.service.check_texts().map_err(|e| Invalid::new(format!("Invalid {e}")))?;
+    definition
+        .service
+        .check_texts()
+        .and_then(|()| check_options(&definition.service.meta))
+        .map_err(|e| Invalid::new(format!("Invalid {e}")))?;
     definition.checks.iter().try_for_each(check_address)?;
     Ok(definition)
 }
 
-/// Creates the definition. The caller still has to check its texts.
+/// Creates the definition. The caller still has to check its texts and options.
 pub(super) fn define(raw: RawService) -> Result<ServiceDefinition, Invalid> {
     if raw.name.is_empty() {
         return Err(Invalid::new("Missing service name"));
@@ -183,12 +188,6 @@ pub(super) fn define(raw: RawService) -> Result<ServiceDefinition, Invalid> {
     }
     let weights = weights(raw.weights)?;
     meta(&raw.meta)?;
-    if let Some(text) = raw.meta.get(PRIORITY_KEY).filter(|text| text.parse::<u16>().is_err()) {
-        return Err(Invalid::new(format!("Invalid Priority: {text:?}: expected a number from 0 to 65535")));
-    }
-    if let Some(text) = raw.meta.get(ALL_INSTANCES_KEY).filter(|text| text.parse::<bool>().is_err()) {
-        return Err(Invalid::new(format!("Invalid AllInstances: {text:?}: expected true or false")));
-    }
     let checks: Vec<RawCheck> = raw.check.into_iter().chain(raw.checks).collect();
     if checks.len() > CHECKS_MAX {
         return Err(Invalid::new(format!(
@@ -330,10 +329,6 @@ pub(crate) fn make_ids_unique(definition: &mut ServiceDefinition, local: &LocalS
             check.id = other;
         }
     }
-}
-
-pub(super) fn is_port_check(word: &str) -> bool {
-    ["", "response", HANDSHAKE_ONLY].contains(&word)
 }
 
 /// Validates the named ports. One of them is the default: the first, if none is marked.

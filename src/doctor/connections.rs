@@ -2,7 +2,7 @@
 
 use super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use crate::client::{Check, Client, Endpoint, Error, Instance, Member, Query};
-use crate::edge::Knock;
+use crate::edge::{AwaitGreeting, Knock};
 use crate::model::{
     CheckStatus, HANDSHAKE_ONLY, HealthReport, MemberStatus, PORT_CHECK_KEY, ServiceHealth, WriterReport,
 };
@@ -31,10 +31,12 @@ impl ConnectOutcome {
     /// Connects, shuts down the sending side and waits for a sign of life, as port checks do.
     async fn of(address: &str, port: u16) -> Self {
         match timeout(WAIT_MAX, TcpStream::connect((address, port))).await {
-            Ok(Ok(stream)) => match timeout(WAIT_MAX, Knock::Real(stream).await_response()).await {
-                Ok(_) => Self::Responds,
-                Err(_) => Self::Mute,
-            },
+            Ok(Ok(stream)) => {
+                match timeout(WAIT_MAX, Knock::Real(stream).await_response(AwaitGreeting::Always)).await {
+                    Ok(_) => Self::Responds,
+                    Err(_) => Self::Mute,
+                }
+            }
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Self::Refused,
             Ok(Err(error)) => Self::Failed(error),
             Err(_) => Self::TimedOut,

@@ -4,7 +4,7 @@
 
 use super::finding::{DoctorFinding, FindingName, Severity};
 use crate::client::{Client, Error, Health};
-use crate::os::listeners::TcpListeners;
+use crate::os::listeners::{ListeningSocket, TcpListeners};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::slice;
@@ -12,9 +12,9 @@ use std::slice;
 /// Reports the usable instances of this host whose port is open only on loopback. `node` is the agent's address.
 pub(crate) async fn loopback_only(client: &Client, node: IpAddr) -> Result<Vec<DoctorFinding>, Error> {
     let (services, checks) = (client.local_services().await?, client.local_checks().await?);
-    let mut listeners: BTreeMap<u16, Vec<IpAddr>> = BTreeMap::new();
-    for address in TcpListeners::open().and_then(|table| table.addresses()).unwrap_or_default() {
-        listeners.entry(address.port()).or_default().push(address.ip());
+    let mut listeners: BTreeMap<u16, Vec<ListeningSocket>> = BTreeMap::new();
+    for socket in TcpListeners::current() {
+        listeners.entry(socket.address.port()).or_default().push(socket);
     }
     // The ID is empty for a check of the node.
     let failing = checks.values().filter(|check| Health::of(slice::from_ref(*check)) > Health::Warning);
@@ -32,7 +32,7 @@ pub(crate) async fn loopback_only(client: &Client, node: IpAddr) -> Result<Vec<D
                         "port {} accepts connections on loopback, but refuses them at {ip}",
                         service.port
                     ))
-                    .means("the instance passes, but callers get an address at which it does not listen")
+                    .means("its own checks pass, but it does not listen at the address for callers")
                     .remedy(format!("make the server listen on {ip} or on all addresses")),
             );
         }
@@ -40,16 +40,10 @@ pub(crate) async fn loopback_only(client: &Client, node: IpAddr) -> Result<Vec<D
     Ok(findings)
 }
 
-/// Whether listeners at the `bound` addresses accept connections to loopback, and refuse those to `ip`.
-fn accepts_only_on_loopback(bound: &[IpAddr], ip: IpAddr) -> bool {
-    // The table does not show whether `::` includes IPv4, as it does by default.
-    let accepts = |ip: IpAddr| {
-        bound
-            .iter()
-            .any(|bound| *bound == ip || (bound.is_unspecified() && (bound.is_ipv6() || ip.is_ipv4())))
-    };
-    !accepts(ip.to_canonical())
-        && (accepts(Ipv4Addr::LOCALHOST.into()) || accepts(Ipv6Addr::LOCALHOST.into()))
+/// Whether these listeners accept connections to loopback, and refuse those to `ip`.
+fn accepts_only_on_loopback(bound: &[ListeningSocket], ip: IpAddr) -> bool {
+    let accepts = |ip: IpAddr| bound.iter().any(|socket| socket.serves(ip));
+    !accepts(ip) && (accepts(Ipv4Addr::LOCALHOST.into()) || accepts(Ipv6Addr::LOCALHOST.into()))
 }
 
 #[cfg(all(test, target_os = "linux"))]
@@ -63,12 +57,8 @@ mod tests {
         // A host may lack IPv6.
         for listener in addresses.iter().filter_map(|ip| TcpListener::bind((*ip, 0)).ok()) {
             let own = listener.local_addr().expect("is bound");
-            let table =
-                TcpListeners::open().and_then(|table| table.addresses()).expect("Linux has the table");
-            assert!(table.contains(&(own.ip().to_canonical(), own.port()).into()), "{own} in {table:?}");
-
-            let bound: Vec<IpAddr> =
-                table.iter().filter(|other| other.port() == own.port()).map(|other| other.ip()).collect();
+            let mut bound = TcpListeners::current();
+            bound.retain(|socket| socket.address.port() == own.port());
             let connects = |ip: &str| TcpStream::connect((ip, own.port())).is_ok();
             assert_eq!(
                 accepts_only_on_loopback(&bound, [127, 0, 0, 2].into()),

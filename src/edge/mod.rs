@@ -8,12 +8,14 @@ pub(crate) mod disk;
 pub(crate) mod guest;
 #[cfg(feature = "agent")]
 pub(crate) mod lanes;
+mod mysql;
 pub(crate) mod task;
 pub(crate) mod turns;
 
 #[cfg(test)]
 pub(crate) use crate::virtual_time::simulated;
 
+use crate::os::listeners::TcpListeners;
 use rand::distr::{Distribution, StandardUniform};
 use std::io;
 use std::net::SocketAddr;
@@ -84,7 +86,29 @@ pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
     Ok(tokio::net::lookup_host((host, port)).await?.collect())
 }
 
-/// An open TCP connection that carries no data.
+/// Opens the kernel's table of listeners. A simulated host has none.
+pub(crate) fn tcp_listeners() -> Option<TcpListeners> {
+    #[cfg(test)]
+    if simulated().is_some() {
+        return None;
+    }
+    TcpListeners::open()
+}
+
+/// How long a server may take to speak first. It is shorter than the time after which a port counts as mute.
+const GREETING_WAIT: Duration = Duration::from_millis(500);
+/// How long MySQL may take to deny a login.
+const LOGIN_WAIT: Duration = Duration::from_secs(10);
+
+/// Whether a [`Knock`] lets the server speak first. Only then can it spare MySQL a broken handshake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AwaitGreeting {
+    Always,
+    /// The wait would delay the first sign of life of all other servers.
+    FromKnownMysql,
+}
+
+/// An open TCP connection that carries no request.
 pub(crate) enum Knock {
     Real(tokio::net::TcpStream),
     #[cfg(test)]
@@ -101,14 +125,29 @@ pub(crate) async fn knock(addr: SocketAddr) -> io::Result<Knock> {
 }
 
 impl Knock {
-    /// Shuts down the sending side, and waits for data or EOF.
-    pub(crate) async fn await_response(self) -> io::Result<()> {
+    /// Waits for data or EOF. Unless the server speaks first, that follows a shutdown of the sending side.
+    pub(crate) async fn await_response(self, greeting: AwaitGreeting) -> io::Result<()> {
         match self {
             Self::Real(mut stream) => {
-                // This fails after a reset, which the read then reports.
-                stream.shutdown().await.ok();
+                // These two fail after a reset, which the read then reports.
+                let peer = stream.peer_addr().ok();
+                let waits = greeting == AwaitGreeting::Always || peer.is_some_and(mysql::is_known);
+                let has_spoken =
+                    waits && tokio::time::timeout(GREETING_WAIT, stream.readable()).await.is_ok();
+                if !has_spoken {
+                    stream.shutdown().await.ok();
+                }
                 // Closing with an unread greeting would reset the connection.
-                stream.read(&mut [0; 512]).await.map(drop)
+                let mut first = [0; 512];
+                let length = stream.read(&mut first).await?;
+                if peer.is_some_and(|peer| mysql::recognise(peer, &first[..length])) && has_spoken {
+                    let login = tokio::spawn(tokio::time::timeout(LOGIN_WAIT, mysql::fail_to_log_in(stream)));
+                    // A server may delay its verdict on purpose, but a command that exits too early would break the handshake.
+                    if greeting == AwaitGreeting::Always {
+                        tokio::time::timeout(GREETING_WAIT, login).await.ok();
+                    }
+                }
+                Ok(())
             }
             #[cfg(test)]
             Self::Simulated(addr) => {

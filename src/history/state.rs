@@ -110,6 +110,8 @@ pub(crate) fn explain_exclusion(reason: &str) -> &str {
         "standby" => "it is a standby, and an instance with a lower priority number is usable",
         "silent" => "its node is silent",
         "flapping" => "its node is flapping",
+        "unchecked" => "its agent is down, so nothing checks its health",
+        "loopback" => "its address is on loopback, so only its own host can reach it",
         "zone" => "lookups from this host prefer another zone",
         "unhealthy" => "it is not usable",
         "overflow" => {

@@ -1,7 +1,7 @@
 //! Connects to the ports of a node whose agent does not answer. See `core::members::availability` for when and why.
 
 use crate::core::PortCheck;
-use crate::edge::{self, Knock, task};
+use crate::edge::{self, AwaitGreeting, Knock, task};
 use crate::model::{NodeKey, Port, PortSign};
 use crate::os::shortage;
 use nix::sys::resource::{Resource, getrlimit};
@@ -79,7 +79,7 @@ pub(super) async fn run<T: From<PortsFound>>(
                 (Ok((port, Ok(knock))), Some(slot)) => {
                     waiting.spawn(task::inherit(async move {
                         let _slot = slot;
-                        let is_alive = shows_life(knock, SocketAddr::new(addr, port), PortCheck::WAIT_MAX).await;
+                        let is_alive = shows_life(knock, SocketAddr::new(addr, port), AwaitGreeting::FromKnownMysql, PortCheck::WAIT_MAX).await;
                         is_alive.then_some((port, PortSign::Alive))
                     }));
                     Some((port, PortSign::Accepted))
@@ -133,11 +133,11 @@ async fn connect(addr: SocketAddr, is_reachable: impl Fn() -> bool + Send) -> io
 
 /// Whether the server at a single port responds soon enough for deputies.
 pub(super) async fn responds_to_eof(addr: SocketAddr) -> io::Result<bool> {
-    Ok(shows_life(connect(addr, || true).await?, addr, EOF_TEST_WAIT).await)
+    Ok(shows_life(connect(addr, || true).await?, addr, AwaitGreeting::Always, EOF_TEST_WAIT).await)
 }
 
-async fn shows_life(knock: Knock, addr: SocketAddr, within: Duration) -> bool {
-    match timeout(within, knock.await_response()).await {
+async fn shows_life(knock: Knock, addr: SocketAddr, greeting: AwaitGreeting, within: Duration) -> bool {
+    match timeout(within, knock.await_response(greeting)).await {
         Ok(Ok(())) => true,
         // The kernel also resets the queued connections of a frozen server that is killed, but then the port is closed.
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionReset => {

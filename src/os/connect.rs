@@ -6,11 +6,34 @@
 
 use std::io;
 use std::net::SocketAddr;
-use tokio::net::{TcpStream, ToSocketAddrs};
+use tokio::net::{TcpSocket, TcpStream, ToSocketAddrs, lookup_host};
 
 /// Connects to the first address that accepts. A socket that is connected to itself counts as refused.
 pub(crate) async fn connect(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
     refuse_itself(TcpStream::connect(address).await?)
+}
+
+/// Like [`connect`], but the server does not see the connection if it is dropped at once.
+///
+/// The last ACK of the handshake is withheld, and dropping the stream sends a reset, as in HAProxy's checks. MySQL blocks a host
+/// after 100 connections that it has seen and that did not log in.
+pub(crate) async fn connect_unseen(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
+    let mut result = Err(io::ErrorKind::NotFound.into());
+    for address in lookup_host(address).await? {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
+        let attempt = async {
+            let socket = socket?;
+            // Some sandboxes lack the option, and the server then merely sees the connection.
+            super::delay_last_ack(&socket).ok();
+            socket.set_zero_linger()?;
+            refuse_itself(socket.connect(address).await?)
+        };
+        result = attempt.await;
+        if result.is_ok() {
+            break;
+        }
+    }
+    result
 }
 
 fn refuse_itself(stream: TcpStream) -> io::Result<TcpStream> {
@@ -59,6 +82,23 @@ mod tests {
         let port = socket.local_addr().expect("is bound").port();
         socket.connect(("127.0.0.1", port)).await.expect("connects");
         assert!(ends(&socket));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn server_does_not_see_a_connection_whose_last_ack_is_withheld() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
+        let address = listener.local_addr().expect("is bound");
+        for _ in 0..100 {
+            connect_unseen(address).await.expect("the port is open");
+        }
+        let last = connect(address).await.expect("connects").local_addr().expect("is bound");
+        let mut seen = 0;
+        while listener.accept().await.expect("accepts").1 != last {
+            seen += 1;
+        }
+        // The kernel does send the ACK if this thread loses the CPU for 200 ms.
+        assert!(seen < 10, "{seen} of 100");
     }
 
     #[tokio::test]

@@ -2,6 +2,7 @@
 
 use super::DeliveryFailure;
 use super::RunningProcess;
+use super::listeners::TcpListeners;
 use nix::cmsg_space;
 use nix::errno::Errno;
 use nix::libc;
@@ -12,7 +13,7 @@ use nix::sys::socket::{
 use nix::unistd::Pid;
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, BufRead, BufReader, IoSliceMut};
+use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::linux::net::SocketAddrExt;
@@ -51,6 +52,11 @@ pub(crate) fn enable_port_reports(socket: &impl AsFd, is_ipv6: bool, dual: bool)
         setsockopt(socket, sockopt::Ipv4RecvErr, &true)?;
     }
     Ok(())
+}
+
+/// Makes a socket delay the last ACK of its handshake by about 200 ms (`TCP_QUICKACK`, tcp(7)).
+pub(crate) fn delay_last_ack(socket: &impl AsFd) -> io::Result<()> {
+    socket2::SockRef::from(socket).set_tcp_quickack(false)
 }
 
 /// Resets a TCP connection, so that its socket can connect again (`AF_UNSPEC`, connect(2)).
@@ -163,6 +169,13 @@ pub(crate) fn has_udp_socket(port: u16) -> bool {
     !udp_sockets(|socket| socket.port == port).is_empty()
 }
 
+/// The inodes of the UDP sockets at a port, or at all.
+#[cfg(feature = "agent")]
+pub(crate) fn udp_inodes(port: Option<u16>) -> Vec<u64> {
+    let sockets = udp_sockets(|socket| port.is_none_or(|port| socket.port == port));
+    sockets.iter().map(|socket| socket.inode).collect()
+}
+
 /// Whether a process or one of its descendants listens at a TCP port.
 pub(crate) fn listens_below(root: Pid, port: u16) -> bool {
     has_listener(|| super::family_of(root), Some(port))
@@ -180,28 +193,21 @@ pub(crate) fn listens_itself(port: u16) -> bool {
 }
 
 fn has_listener(processes: impl FnOnce() -> Vec<Pid>, port: Option<u16>) -> bool {
-    let tables = ["tcp", "tcp6"].map(network_table).into_iter().flat_map(fs::File::open);
-    let links: Vec<String> = tables.flat_map(|table| read_listeners(BufReader::new(table), port)).collect();
-    let owns_one = |process: &Pid| has_open(Path::new(&format!("/proc/{process}")), &links);
-    !links.is_empty() && processes().iter().any(owns_one)
+    let listeners = TcpListeners::current().into_iter();
+    let wanted = listeners.filter(|socket| port.is_none_or(|port| socket.address.port() == port));
+    holds_any(processes, &Vec::from_iter(wanted.map(|socket| socket.inode)))
 }
 
-/// The listening sockets at a port or at all (proc_net_tcp), as they appear among the open files of a process.
-///
-/// The kernel lists them before the connections, which can take seconds to read on a busy host.
-fn read_listeners(table: impl BufRead, port: Option<u16>) -> Vec<String> {
-    let end = port.map(|port| format!(":{port:04X}")).unwrap_or_default();
-    let mut links = Vec::new();
-    for line in table.lines().skip(1).map_while(Result::ok) {
-        match line.split_whitespace().collect::<Vec<_>>()[..] {
-            [_, _, peer, ..] if !peer.ends_with(":0000") => break,
-            [_, own, _, "0A", _, _, _, _, _, inode, ..] if own.ends_with(&end) => {
-                links.push(format!("socket:[{inode}]"))
-            }
-            _ => {}
-        }
-    }
-    links
+/// Whether a process or one of its descendants has one of these sockets open.
+#[cfg(feature = "agent")]
+pub(crate) fn holds_below(root: Pid, inodes: &[u64]) -> bool {
+    holds_any(|| super::family_of(root), inodes)
+}
+
+fn holds_any(processes: impl FnOnce() -> Vec<Pid>, inodes: &[u64]) -> bool {
+    let links: Vec<String> = inodes.iter().map(|inode| format!("socket:[{inode}]")).collect();
+    let owns_one = |process: &Pid| has_open(Path::new(&format!("/proc/{process}")), &links);
+    !links.is_empty() && processes().iter().any(owns_one)
 }
 
 /// Describes the process that uses a UDP port.
@@ -444,19 +450,6 @@ pub(crate) fn trusted_certificates() -> (Vec<rustls::pki_types::CertificateDer<'
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn search_for_listeners_does_not_read_the_connections() {
-        let row =
-            |own, peer, state, inode| format!("0: 0100007F:{own} {peer} {state} 0:0 00:0 0 0 0 {inode} 1\n");
-        let listeners = row("0016", "00000000:0000", "0A", 7) + &row("0050", "00000000:0000", "0A", 8);
-        let connection = row("0050", "0100007F:9C4C", "01", 9);
-        let table = format!("header\n{listeners}{}", connection.repeat(100));
-        let mut unread = table.as_bytes();
-        assert_eq!(read_listeners(&mut unread, Some(80)), ["socket:[8]"]);
-        assert_eq!(unread.len(), 99 * connection.len());
-        assert_eq!(read_listeners(table.as_bytes(), None), ["socket:[7]", "socket:[8]"]);
-    }
 
     #[test]
     fn reads_the_kernel_table_of_udp_sockets() {

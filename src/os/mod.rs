@@ -9,7 +9,7 @@ pub(crate) mod connect;
 pub(crate) mod listeners;
 mod shell;
 pub(crate) mod shortage;
-pub(crate) mod socket_owners;
+pub(crate) mod sock_diag;
 
 pub(crate) use shell::shell_word;
 

@@ -23,6 +23,11 @@ pub(crate) fn enable_port_reports<S>(_socket: &S, _is_ipv6: bool, _dual: bool) -
     Ok(())
 }
 
+/// Does nothing: the server sees every connection.
+pub(crate) fn delay_last_ack<S>(_socket: &S) -> io::Result<()> {
+    Ok(())
+}
+
 /// Always fails: a TCP socket connects only once.
 pub(crate) fn disconnect<S>(_socket: &S) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
@@ -73,6 +78,18 @@ pub(crate) const fn listens_anywhere(_root: Pid) -> bool {
 /// Not known, so it is denied.
 #[cfg(feature = "agent")]
 pub(crate) const fn listens_itself(_port: u16) -> bool {
+    false
+}
+
+/// Not known.
+#[cfg(feature = "agent")]
+pub(crate) const fn udp_inodes(_port: Option<u16>) -> Vec<u64> {
+    Vec::new()
+}
+
+/// Not known, so it is denied.
+#[cfg(feature = "agent")]
+pub(crate) const fn holds_below(_root: Pid, _inodes: &[u64]) -> bool {
     false
 }
 

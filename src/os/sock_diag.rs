@@ -1,27 +1,42 @@
-//! Asks the kernel which user owns another socket of this host, with sock_diag(7).
+//! Asks the kernel about this host's other sockets, with sock_diag(7): which user owns one, and which ones listen.
 //!
-//! A query is one lookup in the kernel's hash table and needs no privileges. `/proc/net/udp` has the same data, but reading it
-//! walks every socket of the host.
+//! A query needs no privileges, and reads only one of the kernel's hash tables. The files in `/proc/net` have the same data, but
+//! reading them walks every socket of the host.
 
+use super::listeners::ListeningSocket;
 use socket2::Socket;
 use std::io::{self, Read as _};
 use std::net::{IpAddr, SocketAddr};
 
 const NETLINK_SOCK_DIAG: i32 = 4;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
+/// Unlike its successor, this request lists both IP versions in one pass, which halves the cost.
+const TCPDIAG_GETSOCK: u16 = 18;
+const NLMSG_DONE: u16 = 3;
 const NLM_F_REQUEST: u16 = 1;
+const NLM_F_DUMP: u16 = 0x300;
 const TCP_ESTABLISHED: u8 = 1;
+const TCP_LISTEN: u8 = 10;
+/// The kernel makes no larger part of a list.
+const PART_BYTES_MAX: usize = 32 << 10;
 /// `struct nlmsghdr`.
 const HEADER_BYTES: usize = 16;
-/// Where `idiag_state` and `idiag_uid` of `struct inet_diag_msg` are in a response.
+/// Where the fields of `struct inet_diag_msg` are in a response.
+const FAMILY_AT: usize = HEADER_BYTES;
 const STATE_AT: usize = HEADER_BYTES + 1;
+const PORT_AT: usize = HEADER_BYTES + 4;
+const ADDRESS_AT: usize = HEADER_BYTES + 8;
+const QUEUE_AT: usize = HEADER_BYTES + 56;
 const UID_AT: usize = HEADER_BYTES + 64;
+const INODE_AT: usize = HEADER_BYTES + 68;
+const ATTRIBUTES_AT: usize = HEADER_BYTES + 72;
+const INET_DIAG_SKV6ONLY: u16 = 11;
 
 /// Finds the sockets in the network namespace of the thread that has opened it.
 #[derive(Debug)]
-pub(crate) struct SocketOwners(Socket);
+pub(crate) struct SocketDiag(Socket);
 
-impl SocketOwners {
+impl SocketDiag {
     /// Fails on systems other than Linux, and where a sandbox forbids netlink.
     pub(crate) fn open() -> io::Result<Self> {
         const AF_NETLINK: i32 = 16;
@@ -74,28 +89,78 @@ impl SocketOwners {
             &[0; 4],
             &[0xff; 8],
         ];
-        let query = query.concat();
-        let length = (HEADER_BYTES + query.len()) as u32;
-        let request: [&[u8]; 5] = [
-            &length.to_ne_bytes(),
-            &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
-            &NLM_F_REQUEST.to_ne_bytes(),
-            &[0; 8],
-            &query,
-        ];
-        self.0.send(&request.concat())?;
+        self.send(SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, &query.concat())?;
         let mut response = [0; 512];
         let length = (&self.0).read(&mut response)?;
         // Any other type of message is an error, which normally says that there is no such socket.
         if response[4..6] != SOCK_DIAG_BY_FAMILY.to_ne_bytes() {
             return Ok(None);
         }
-        let uid = response[..length]
-            .get(UID_AT..)
-            .and_then(<[u8]>::first_chunk)
-            .ok_or(io::ErrorKind::InvalidData)?;
-        Ok(Some((response[STATE_AT], u32::from_ne_bytes(*uid))))
+        Ok(Some((response[STATE_AT], u32::from_ne_bytes(field(&response[..length], UID_AT)?))))
     }
+
+    /// Fails if the kernel lacks the module `tcp_diag`.
+    pub(super) fn tcp_listeners(&self) -> io::Result<Vec<ListeningSocket>> {
+        // `struct inet_diag_req`: any family, no extensions, any ends, the states, and an unused field.
+        let states = 1_u32 << TCP_LISTEN;
+        self.send(
+            TCPDIAG_GETSOCK,
+            NLM_F_REQUEST | NLM_F_DUMP,
+            &[&[0; 52][..], &states.to_ne_bytes(), &[0; 4]].concat(),
+        )?;
+        let (mut listeners, mut part) = (Vec::new(), vec![0; PART_BYTES_MAX]);
+        loop {
+            let length = (&self.0).read(&mut part)?;
+            let mut rest = &part[..length];
+            while !rest.is_empty() {
+                match u16::from_ne_bytes(field(rest, 4)?) {
+                    TCPDIAG_GETSOCK => listeners.push(parse_listener(rest)?),
+                    // The last message has the error number, as a message about an error has.
+                    NLMSG_DONE if field(rest, HEADER_BYTES)? == [0; 4] => return Ok(listeners),
+                    _ => return Err(io::ErrorKind::Unsupported.into()),
+                }
+                let length = (u32::from_ne_bytes(field(rest, 0)?) as usize).max(HEADER_BYTES);
+                rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+            }
+        }
+    }
+
+    fn send(&self, kind: u16, flags: u16, query: &[u8]) -> io::Result<()> {
+        let length = (HEADER_BYTES + query.len()) as u32;
+        let request: [&[u8]; 5] =
+            [&length.to_ne_bytes(), &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 8], query];
+        self.0.send(&request.concat()).map(drop)
+    }
+}
+
+fn field<const BYTES: usize>(message: &[u8], at: usize) -> io::Result<[u8; BYTES]> {
+    Ok(*message.get(at..).and_then(<[u8]>::first_chunk).ok_or(io::ErrorKind::InvalidData)?)
+}
+
+fn parse_listener(message: &[u8]) -> io::Result<ListeningSocket> {
+    let ip = if field(message, FAMILY_AT)? == [nix::libc::AF_INET as u8] {
+        IpAddr::from(field::<4>(message, ADDRESS_AT)?)
+    } else {
+        IpAddr::from(field::<16>(message, ADDRESS_AT)?).to_canonical()
+    };
+    Ok(ListeningSocket {
+        address: SocketAddr::new(ip, u16::from_be_bytes(field(message, PORT_AT)?)),
+        waiting: u32::from_ne_bytes(field(message, QUEUE_AT)?).into(),
+        inode: u32::from_ne_bytes(field(message, INODE_AT)?).into(),
+        is_v6_only: is_v6_only(message)?,
+    })
+}
+
+fn is_v6_only(message: &[u8]) -> io::Result<bool> {
+    let (mut at, end) = (ATTRIBUTES_AT, u32::from_ne_bytes(field(message, 0)?) as usize);
+    // Each attribute has its length, its type and its value.
+    while at < end {
+        if u16::from_ne_bytes(field(message, at + 2)?) == INET_DIAG_SKV6ONLY {
+            return Ok(field(message, at + 4)? == [1]);
+        }
+        at += usize::from(u16::from_ne_bytes(field(message, at)?)).max(4).next_multiple_of(4);
+    }
+    Ok(false)
 }
 
 #[cfg(all(test, target_os = "linux"))]
@@ -109,7 +174,7 @@ mod tests {
 
     #[test]
     fn udp_socket_has_an_owner_while_it_is_open() {
-        let owners = SocketOwners::open().unwrap();
+        let owners = SocketDiag::open().unwrap();
         let own = SocketAddr::from(([127, 0, 0, 1], 9));
         let socket = UdpSocket::bind("127.0.0.77:0").unwrap();
         let addr = socket.local_addr().unwrap();
@@ -119,7 +184,7 @@ mod tests {
 
     #[test]
     fn only_an_established_connection_identifies_its_user() {
-        let owners = SocketOwners::open().unwrap();
+        let owners = SocketDiag::open().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let own = listener.local_addr().unwrap();
         let caller = TcpStream::connect(own).unwrap();

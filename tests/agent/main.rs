@@ -19,6 +19,8 @@ mod history;
 mod https;
 mod join_programs;
 mod links;
+#[cfg(target_os = "linux")]
+mod listeners;
 mod log_lines;
 mod metrics;
 mod mistakes;

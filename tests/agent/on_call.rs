@@ -45,14 +45,8 @@ fn warning_reaches_the_command_and_stays_in_the_doctor_while_it_holds() {
     let misspelt = "[[service]]\nname = 'pg'\nmeta = { shoal-single-writer = 'True' }";
     for (file, change, undo, says) in [
         ("[dns_service_ttl]\ndb = '1s'", "reload", "reload", "team.toml"),
-        (misspelt, "reload", "reload", "shoal-single-writer is ignored"),
+        (misspelt, "reload", "reload", "expected true or false"),
         ("[[service]", "reload", "reload", "team.toml"),
-        (
-            "",
-            "register pg 1 --meta shoal-single-writer=True",
-            "deregister pg",
-            "shoal-single-writer is ignored",
-        ),
         (
             "",
             "register web 1 --check-tcp 127.0.0.1:1 --interval 100ms",
@@ -80,10 +74,10 @@ fn second_writer_that_passes_without_a_heartbeat_is_warned_of() {
     let place = Place::new();
     let agent = place.start("a", &[]);
     for (flags, warns) in
-        [("--id a", false), ("--id b --status critical", false), ("--id a", false), ("--id c", true)]
+        [("--id a", false), ("--id b", false), ("--id a", false), ("--id c --status passing", true)]
     {
         let (_, _, err) = shoal(&agent, &format!("register pg 5432 --single-writer --check-ttl 1h {flags}"));
-        assert_eq!(err.contains("--status critical"), warns, "{flags}: {err}");
+        assert_eq!(err.contains("starts as critical"), warns, "{flags}: {err}");
     }
 }
 

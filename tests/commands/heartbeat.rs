@@ -227,6 +227,7 @@ fn commands_that_start_together_all_get_an_instance() {
     let start =
         |port: &u16| Running::start(&mut heartbeat(&agent, &["--port", &port.to_string()], "exec sleep 60"));
     let mut commands: Vec<Running> = ports.iter().map(start).collect();
+    agent.get_until("/v1/shoal/holders", |all| all.as_array().is_some_and(|all| all.len() == ports.len()));
     let _servers = ports.map(listen);
     let all = support::poll(support::PATIENCE, || {
         let mut found: Vec<u64> = given_out(&agent).into_iter().map(|(_, port)| port).collect();
@@ -249,8 +250,9 @@ fn instance_of_a_killed_command_waits_for_its_successor() {
     let agent = place.start("one", &[]);
     let [port] = free_ports();
     let mut command = heartbeat(&agent, &["--port", &port.to_string()], "exec sleep 60");
-    let server = listen(port);
     let mut killed = Running::start(&mut command);
+    agent.get_until(CHECKS, |checks| is_starting(checks, "web", port));
+    let server = listen(port);
     poll_given_out(&agent, &[("web", port)]);
     killed.signal(Signal::SIGKILL);
     assert_eq!(killed.code(), None);
@@ -273,8 +275,9 @@ fn command_replaces_no_instance_of_others() {
     let body =
         format!(r#"{{"Name": "web", "Port": {theirs}, "Check": {{"TTL": "1h", "Status": "passing"}}}}"#);
     assert_eq!(agent.put("/v1/agent/service/register", &body).status, 200);
-    let _server = listen(port);
     let mut command = Running::start(&mut heartbeat(&agent, &["--port", &port.to_string()], "exec sleep 60"));
+    agent.get_until(CHECKS, |checks| is_starting(checks, &format!("web-{port}"), port));
+    let _server = listen(port);
     poll_given_out(&agent, &[("web", theirs), (&format!("web-{port}"), port)]);
     command.signal(Signal::SIGTERM);
     assert_eq!(command.code(), Some(128 + 15));

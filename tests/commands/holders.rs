@@ -345,7 +345,8 @@ fn command_warns_if_no_check_covers_its_port() {
     let own_check = format!("--check-tcp 127.0.0.1:{green}");
     for (defined_port, port, more, warns) in [
         (blue, blue, "", false),
-        (blue, green, "", true),
+        (blue, green, "", false),
+        (green, blue, "", true),
         (blue, green, own_check.as_str(), false),
         (0, blue, "", false),
         (0, green, "", true),
@@ -464,8 +465,12 @@ fn wait_does_not_credit_a_process_with_the_health_of_another() {
     blue.open_port();
     assert_eq!(wait(&blue, "1m").code, Some(0));
     let _stranger = TcpListener::bind((Ipv4Addr::LOCALHOST, open_port)).expect("the port is free");
+    let check = format!("127.0.0.1:{open_port}");
     for (port, phase) in [(blue_port, "starting"), (open_port, "ready")] {
-        let green = start(port);
+        let own_check = ["--check-tcp", &check];
+        let port_text = port.to_string();
+        let flags = [&["--port", &port_text][..], if port == open_port { &own_check } else { &[] }];
+        let green = HeldServer::start(ClientKind::Command, &place, port, &flags.concat());
         agent.get_until(HOLDERS, |all| {
             let holders =
                 all.as_array().into_iter().flatten().flat_map(|it| it["Holders"].as_array()).flatten();

@@ -17,6 +17,8 @@ mod forecast;
 mod gates;
 mod heartbeat;
 mod holders;
+#[cfg(target_os = "linux")]
+mod intentions;
 mod live_views;
 mod manual_pages;
 mod other_directories;

@@ -37,6 +37,7 @@ pub(crate) const FILES: &[&str] = &[
     "remote-drains",
     "outages",
     "ignores-eof",
+    "listeners",
 ];
 
 /// The subdirectory of a release with its [`outage_samples`].

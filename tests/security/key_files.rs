@@ -7,9 +7,9 @@ use std::os::unix::fs::PermissionsExt;
 
 const HOSTS: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
-/// The hosts of the usable instances of `web`.
+/// The hosts of the usable instances of `web`. For a moment, a killed agent's instance ranks behind the others.
 fn usable(agent: &Agent) -> Vec<String> {
-    let answer = agent.get("/v1/health/service/web?passing");
+    let answer = agent.get("/v1/health/service/web?passing&ranked");
     assert_eq!(answer.status, 200, "{}", answer.body);
     let entries = answer.json();
     let names = entries

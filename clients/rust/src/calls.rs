@@ -9,6 +9,7 @@ use http::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use shoal_types::{LOOPBACK_CHECK, STANDBY_CHECK};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -189,7 +190,8 @@ impl Client {
     ///
     /// It replaces the instance with the same id. With a TTL, the call counts as the first
     /// heartbeat: the check gets [`Service::status`], or passing by default, even if it was registered
-    /// before. The program must send the others; [`Client::keep_alive`] does that in the background.
+    /// before. A single writer's check starts as critical instead, and keeps its status if it is registered again.
+    /// The program must send further heartbeats; [`Client::keep_alive`] does that in the background.
     pub async fn register(&self, service: Service) -> Result<Registration, Error> {
         let body = service.to_json()?;
         self.put("/v1/agent/service/register?replace-existing-checks=true", Some(&body)).await?;
@@ -318,13 +320,12 @@ impl Client {
     /// The instances of a service with their checks; empty for an unknown service. With `query.passing`, these are the instances
     /// to call, so waiting standbys and silent hosts are excluded.
     pub async fn health(&self, name: &str, query: &Query) -> Result<Vec<Instance>, Error> {
-        // Without `ranked`, a waiting standby would look critical.
-        let path = if query.passing {
-            format!("/v1/health/service/{}{}", encode(name), query.encoded())
-        } else {
-            ranked_path(name, query)
-        };
+        let path = format!("/v1/health/service/{}{}", encode(name), query.encoded());
         let mut instances: Vec<Instance> = self.get(&path).await?;
+        // These say how lookups from this host treat an instance, and not how healthy it is.
+        for instance in &mut instances {
+            instance.checks.retain(|check| ![STANDBY_CHECK, LOOPBACK_CHECK].contains(&check.id.as_str()));
+        }
         if let Some(node) = &query.node {
             instances.retain(|instance| instance.node.name.eq_ignore_ascii_case(node));
         }

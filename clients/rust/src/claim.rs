@@ -56,6 +56,8 @@ pub enum ListenerOwner {
     Unknown,
     /// One of its own processes has it open.
     Holder,
+    /// There is none, but the holder has opened a UDP socket at the port.
+    HolderWithUdp,
     /// It was there before the holder.
     Stranger,
 }
@@ -228,6 +230,8 @@ impl Claimant {
             json!({
                 "Service": service.to_json()?,
                 "ChooseID": chooses_id,
+                "DefaultID": !service.has_id(),
+                "UDP": progress.listener == ListenerOwner::HolderWithUdp,
                 "Attach": attaches,
                 "Phase": progress.phase,
                 "Status": status.as_str(),
@@ -343,6 +347,8 @@ pub struct ListedHolder {
     /// Its process id; 0 if that is unknown.
     #[serde(rename = "PID")]
     pub pid: i64,
+    /// The port of its server.
+    pub port: u16,
     /// `current` if the instance shows this holder.
     pub role: String,
     /// Whether something else listened at its port before it started.

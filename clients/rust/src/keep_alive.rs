@@ -52,7 +52,6 @@ impl Client {
     /// ```
     pub async fn keep_alive(&self, service: Service) -> Result<KeepAlive, Error> {
         let service = service.with_ttl(TTL, REMOVED_AFTER);
-        let id = service.instance_id().to_owned();
         let terms = ClaimTerms {
             status: service.first_heartbeat().unwrap_or(CheckStatus::Passing),
             service,
@@ -63,6 +62,7 @@ impl Client {
         };
         let claimant = Claimant::new(self.clone(), terms);
         claimant.claim().await?;
+        let id = claimant.id();
         let (closing, closed) = oneshot::channel();
         let task = tokio::spawn(hold(claimant, closed));
         Ok(KeepAlive { client: self.clone(), id, closing, task })

@@ -140,7 +140,8 @@ impl Service {
         self
     }
 
-    /// Sets the initial status of the checks. The default is passing for a TTL check and critical for others.
+    /// Sets the initial status of the checks. The default is critical, but passing for the TTL check of an instance that is no
+    /// single writer.
     #[must_use]
     pub fn status(mut self, status: CheckStatus) -> Self {
         self.status = Some(status);
@@ -187,7 +188,14 @@ impl Service {
 
     /// The status that registering reports for the TTL check; `None` without a TTL.
     pub(super) fn first_heartbeat(&self) -> Option<CheckStatus> {
-        self.ttl.as_ref().map(|_| self.status.unwrap_or(CheckStatus::Passing))
+        // A standby sends no heartbeats, and must not pass for the writer meanwhile.
+        let is_single_writer =
+            self.meta.get(shoal_types::SINGLE_WRITER_KEY).is_some_and(|value| value == "true");
+        self.ttl.as_ref().and(self.status.or((!is_single_writer).then_some(CheckStatus::Passing)))
+    }
+
+    pub(super) const fn has_id(&self) -> bool {
+        self.id.is_some()
     }
 
     /// Adds a TTL check unless the service has one. The agent removes the instance after `remove_after` without a
@@ -212,7 +220,7 @@ impl Service {
             let mut check = json!({
                 "CheckID": self.ttl_check_id(),
                 "TTL": format_duration(checked_ttl(ttl)?),
-                "Status": self.first_heartbeat().unwrap_or(CheckStatus::Passing).as_str(),
+                "Status": self.first_heartbeat().unwrap_or(CheckStatus::Critical).as_str(),
             });
             if let Some(after) = self.remove_after {
                 check["DeregisterCriticalServiceAfter"] = format_duration(after).into();

@@ -38,5 +38,5 @@ pub use member_status::MemberStatus;
 #[cfg(feature = "admin")]
 pub use network_facts::{JoinProgramFacts, NetworkFacts, PathSample, RefusedSend, RegistrarFacts};
 pub use on_agent_failure::OnAgentFailure;
-pub use preference::{ALL_INSTANCES_KEY, PRIORITY_KEY, SINGLE_WRITER_KEY};
+pub use preference::{ALL_INSTANCES_KEY, LOOPBACK_CHECK, PRIORITY_KEY, SINGLE_WRITER_KEY, STANDBY_CHECK};
 pub use text::unquoted;

@@ -11,7 +11,10 @@ use crate::definition::file::{self, Notation, ParsedDefinition, Refusal};
 use crate::definition::hcl;
 use crate::definition::json::{Json, JsonKey};
 use crate::definition::lines::LineIndex;
-use crate::model::{CheckDefinition, EntryKey, FileDefinitions, LocalError, ServiceDefinition, fault_in_dns};
+use crate::model::{
+    Alias, CheckDefinition, CheckId, CheckKind, CheckStatus, EntryKey, FileDefinitions, InstanceId,
+    LocalError, ServiceDefinition, fault_in_dns,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -61,7 +64,7 @@ pub(in crate::agent) struct Definitions {
 impl Definitions {
     pub(super) fn collect(raw: &RawConfig, scripts: bool) -> Result<(Self, Vec<Remark>), ConfigFault> {
         let (mut all, mut remarks) = (Self::default(), Vec::new());
-        let mut files = FileDefinitions::default();
+        let (mut files, mut unloadable) = (FileDefinitions::default(), Vec::new());
         // Read optional files last: if two files define the same id, the definition in the regular file wins.
         let (optional, given): (Vec<_>, Vec<_>) =
             raw.definitions().iter().partition(|found| found.is_optional);
@@ -86,9 +89,23 @@ impl Definitions {
                         return Err(fault);
                     }
                     remarks.extend(found.with_origin(refusal.others));
-                    remarks.push(Remark::new(format!("{fault}; it is left out"), true));
+                    let instance = file::instance_of_check(&found.value).filter(|_| !found.is_service);
+                    let outcome = match instance.and_then(|id| InstanceId::new(id).ok()) {
+                        Some(instance) => {
+                            unloadable.push((instance, found));
+                            "it is left out, and its service is critical"
+                        }
+                        None => "it is left out",
+                    };
+                    remarks.push(Remark::new(format!("{fault}; {outcome}"), true));
                 }
             }
+        }
+        for (number, (instance, found)) in (1..).zip(unloadable) {
+            let check = failing_check(number, instance, found);
+            all.optional.insert(EntryKey::Check(check.id.clone()));
+            all.origins.insert(EntryKey::Check(check.id.clone()), found.origin.clone());
+            files.checks.push(check);
         }
         all.files = Arc::new(files);
         Ok((all, remarks))
@@ -132,18 +149,13 @@ impl Definitions {
         Ok(found.with_origin(remarks))
     }
 
-    /// Names the ignored options, and the services that DNS cannot ask for.
+    /// Names the services that DNS cannot ask for.
     pub(super) fn warnings(&self, serves_dns: bool) -> Vec<Remark> {
         let mut remarks = Vec::new();
         for service in self.files.services.iter().map(|definition| &definition.service) {
             let Some(origin) = self.origins.get(&EntryKey::Service(service.id.clone())) else { continue };
-            let mut warnings = crate::definition::warnings::ignored_options(service);
-            if serves_dns {
-                warnings.extend(fault_in_dns(service.name.as_str()));
-            }
-            remarks.extend(
-                warnings.into_iter().map(|warning| Remark::new(format!("{origin}: {warning}"), false)),
-            );
+            let fault = fault_in_dns(service.name.as_str()).filter(|_| serves_dns);
+            remarks.extend(fault.map(|warning| Remark::new(format!("{origin}: {warning}"), false)));
         }
         remarks
     }
@@ -227,6 +239,22 @@ impl Definitions {
             let whose = if of_node.contains(key) { " of this node, so for every service on it" } else { "" };
             format!("{}{whose} ({origin})", named(key))
         })
+    }
+}
+
+/// Stands for a service's check that cannot be loaded, because the service would otherwise pass unchecked. A node's check gets
+/// none, because one typo could then withdraw a whole fleet.
+///
+/// It is an alias of an instance that does not exist, because no heartbeat can make that pass.
+fn failing_check(number: u32, instance: InstanceId, found: &RawDefinition) -> CheckDefinition {
+    let id = CheckId::new(format!("_unloadable:{number}")).expect("the ID is short and printable");
+    let missing = InstanceId::new("_check-that-cannot-be-loaded").ok();
+    let kind = CheckKind::Alias(Arc::new(Alias { node: None, service: missing }));
+    CheckDefinition {
+        name: "Check that cannot be loaded".to_owned(),
+        notes: format!("`shoal config check` says what is wrong at {}", found.origin),
+        initial_status: Some(CheckStatus::Critical),
+        ..CheckDefinition::new(id, Some(instance), kind)
     }
 }
 

@@ -15,7 +15,7 @@ mod browsers;
 pub(crate) mod policy;
 pub(crate) mod tokens;
 
-use crate::os::socket_owners::SocketOwners;
+use crate::os::sock_diag::SocketDiag;
 use crate::pools::PoolClient;
 use crate::view::Exposition;
 use arc_swap::ArcSwap;
@@ -95,7 +95,7 @@ pub(crate) struct TcpConnection {
 impl TcpConnection {
     /// The user of the process that is connected from `from`, if that process runs on this host.
     fn local_user(self, from: SocketAddr) -> Option<u32> {
-        SocketOwners::open().and_then(|owners| owners.of_tcp(self.local, from)).ok().flatten()
+        SocketDiag::open().and_then(|owners| owners.of_tcp(self.local, from)).ok().flatten()
     }
 }
 

@@ -4,10 +4,9 @@
 //! changed in `X-Shoal-Warning`, which commands print. The doctor lists all of them for as long as they hold.
 
 use crate::api::App;
-use crate::definition::warnings::{ignored_options, short_interval};
-use crate::model::{
-    CheckStatus, EntryKey, MemberStatus, SINGLE_WRITER_KEY, ServiceDefinition, ServiceRecord, fault_in_dns,
-};
+use crate::definition::options::check_options;
+use crate::definition::warnings::short_interval;
+use crate::model::{CheckStatus, EntryKey, MemberStatus, ServiceDefinition, ServiceRecord, fault_in_dns};
 use crate::responses::loopback_warning;
 use crate::view::View;
 use std::collections::BTreeSet;
@@ -39,8 +38,7 @@ impl App {
     /// Call this before the registration. Logs the warnings too, unless it only repeats an earlier one.
     pub(crate) fn registration_warnings(&self, definition: &ServiceDefinition) -> Vec<String> {
         let (view, service) = (self.view.load(), &definition.service);
-        let mut warnings = ignored_options(service);
-        warnings.extend(self.missing_from_dns(service));
+        let mut warnings = Vec::from_iter(self.missing_from_dns(service));
         warnings.extend(unproven_writer(&view, definition));
         warnings.extend(view.protection().missing_key(service.name.as_str()));
         if view.local().services.get(&service.id).is_none_or(|known| **known != *service) {
@@ -65,7 +63,10 @@ impl App {
                 if only_of_files {
                     continue;
                 }
-                found.extend(ignored_options(service).into_iter().chain(self.missing_from_dns(service)));
+                // An earlier version may have saved the instance.
+                let ignored =
+                    check_options(&service.meta).err().map(|why| format!("an option is ignored: {why}"));
+                found.extend(ignored.into_iter().chain(self.missing_from_dns(service)));
             }
             warnings.extend(found.into_iter().map(|warning| format!("instance {}: {warning}", service.id)));
         }
@@ -123,8 +124,7 @@ fn unproven_writer(
     ServiceDefinition { service, checks, .. }: &ServiceDefinition,
 ) -> Option<String> {
     let name = service.name.as_str();
-    let has_single_writer = view.has_single_writer(name)
-        || service.meta.get(SINGLE_WRITER_KEY).is_some_and(|value| value == "true");
+    let has_single_writer = view.has_single_writer(name) || service.is_single_writer();
     let passes_at_once = checks.iter().all(|check| check.initial_status == Some(CheckStatus::Passing));
     if !has_single_writer || !passes_at_once || view.local().services.contains_key(&service.id) {
         return None;
@@ -132,7 +132,7 @@ fn unproven_writer(
     let (node, other) = view.instances_of(name).next()?;
     Some(format!(
         "{name} has a single writer, and this instance passes before any heartbeat or check result. While {} on {} passes \
-         too, lookups return neither: give a standby a check that starts as critical (--status critical)",
+         too, lookups return neither: give a standby a check that starts as critical",
         other.record.id(),
         node.record.name
     ))

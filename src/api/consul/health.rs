@@ -7,7 +7,7 @@ use crate::api::reads::catalog::CatalogRead;
 use crate::api::reads::filter::{self, Filter};
 use crate::api::reads::lookups::{self, HealthListing};
 use crate::api::reads::pieces::JsonPiece;
-use crate::api::reads::shapes::{HealthCheck, ServiceEntry};
+use crate::api::reads::shapes::{HealthCheck, LookupExclusion, ServiceEntry};
 use crate::api::reads::topics::IndexScope;
 use crate::model::CheckStatus;
 use crate::view::{self, FoundInstance, ReadKind};
@@ -55,7 +55,8 @@ pub(crate) async fn service(call: &Call) -> HandlerResult {
                     ServiceEntry::new(found.node, found.instance, uses_last_resorts, view.datacenter());
                 match found.rank {
                     Some(rank) if listing == HealthListing::Ranked => entry.ranked(rank, found.weight),
-                    Some(rank) if rank.is_standby() => entry.waiting(),
+                    Some(rank) if rank.is_standby() => entry.excluded(LookupExclusion::Standby),
+                    None if found.is_out_of_reach => entry.excluded(LookupExclusion::Loopback),
                     _ => entry,
                 }
             },

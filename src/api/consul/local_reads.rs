@@ -123,7 +123,17 @@ fn health_of<'a>(
     let mut health =
         Health::worst(counting.iter().map(|c| Health::of_check(c.definition.id.as_str(), c.status)));
     let key = crate::model::EntryKey::Service(record.id.clone());
-    if call.app.view.load().own_verdict(key).is_some_and(|verdict| verdict.is_hidden) {
+    let view = call.app.view.load();
+    let shown = view
+        .own_member()
+        .and_then(|own| view.node(own.record.name.as_str())?.instances.get(record.id.as_str()));
+    let lacks_listener = shown.is_some_and(|instance| {
+        instance
+            .checks
+            .values()
+            .any(|check| check.record.id().starts_with(crate::model::LISTENER_CHECK_PREFIX))
+    });
+    if lacks_listener || view.own_verdict(key).is_some_and(|verdict| verdict.is_hidden) {
         health = health.max(Health::Critical);
     }
     let shape = AggregatedHealth {

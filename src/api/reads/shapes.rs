@@ -8,6 +8,7 @@ use crate::model;
 use crate::model::{LocalCheck, MemberStatus, NodeId, Port, ServiceRecord, ServiceText};
 use crate::view;
 use serde::{Serialize, Serializer};
+use shoal_types::{LOOPBACK_CHECK, STANDBY_CHECK};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -418,6 +419,13 @@ impl<'a> HealthCheck<'a> {
     }
 }
 
+/// Why lookups exclude an instance whose own checks may pass.
+#[derive(Clone, Copy)]
+pub(crate) enum LookupExclusion {
+    Standby,
+    Loopback,
+}
+
 /// An instance with its node and all checks that affect its health.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -438,16 +446,26 @@ impl<'a> ServiceEntry<'a> {
         Self { rank: Some(rank.group), left_out: rank.reason, weight: Some(weight), ..self }
     }
 
-    /// Adds the critical check of a standby to which lookups have not failed over. It depends on the request, so the
-    /// catalog does not have it.
-    pub(crate) fn waiting(mut self) -> Self {
+    /// Adds a critical check for clients that select instances by their checks. It depends on the request or on the agent's host, so
+    /// the catalog does not have it.
+    pub(crate) fn excluded(mut self, why: LookupExclusion) -> Self {
+        let (check_id, name, output) = match why {
+            LookupExclusion::Standby => (
+                STANDBY_CHECK,
+                "Standby",
+                "it waits as a standby, because an instance with a lower priority number is usable",
+            ),
+            LookupExclusion::Loopback => {
+                (LOOPBACK_CHECK, "Loopback", "its address is on loopback, so only its own host can reach it")
+            }
+        };
         self.checks.push(HealthCheck {
             node: self.node.node,
-            check_id: "_standby",
-            name: "Standby",
+            check_id,
+            name,
             status: model::CheckStatus::Critical.as_str(),
             notes: "",
-            output: "it waits as a standby, because an instance with a lower priority number is usable",
+            output,
             service_id: self.service.id,
             service_name: self.service.service,
             service_tags: self.service.tags.clone(),

@@ -13,9 +13,9 @@ use crate::api::consul::relay::copy_of;
 use crate::definition::service_registration;
 use crate::history::{ChangeTarget, PendingChange};
 use crate::model::{
-    CheckDefinition, CheckKind, CheckStatus, CheckTarget, ClaimResponse, Holder, HolderClaim, HolderCommand,
-    HolderError, HolderPhase, HolderReceipt, HolderRole, HostPort, InstanceFacts, InstanceId, LocalState,
-    Port, ServiceDefinition, ServiceRecord, parse_http_url,
+    CheckDefinition, CheckKind, CheckStatus, ClaimResponse, Holder, HolderClaim, HolderCommand, HolderError,
+    HolderPhase, HolderReceipt, HolderRole, InstanceFacts, InstanceId, LocalState, Port, ServiceDefinition,
+    ServiceRecord,
 };
 use crate::request::{HolderRefusal, HolderRequest, HolderResponse, Request, RequestError};
 use http::StatusCode;
@@ -29,6 +29,10 @@ struct ClaimBody {
     service: serde_json::Value,
     #[serde(default, rename = "ChooseID")]
     choose_id: bool,
+    #[serde(default, rename = "DefaultID")]
+    default_id: bool,
+    #[serde(default, rename = "UDP")]
+    udp: bool,
     #[serde(default)]
     attach: bool,
     phase: Option<HolderPhase>,
@@ -180,7 +184,8 @@ async fn claim(mut call: Call) -> HandlerResult {
     Ok(with_warning(reply, warnings))
 }
 
-/// Warns a holder without checks of its own if those of the definition test another port. It would get traffic however it responds.
+/// Warns a holder without checks of its own if the definition's checks cannot be aimed at its port.
+/// It would get traffic however it responds.
 fn unchecked_port(number: u64, local: &LocalState) -> Option<String> {
     let (id, facts) = local.fact_table().of_holder(number)?;
     let (holder, defined_port) = (facts.holder(number)?, facts.definition.as_ref()?.port);
@@ -195,8 +200,12 @@ fn unchecked_port(number: u64, local: &LocalState) -> Option<String> {
     let defined: Vec<_> =
         in_use.chain(facts.set_aside.iter().map(|check| &*check.definition)).filter(is_active).collect();
     // The checks of a definition without a port apply to every holder, and a script may find the port by itself.
-    if defined_port == 0 && defined.iter().any(|check| target_port(check).is_none_or(|target| target == port))
-    {
+    let covers = |check: &&CheckDefinition| match target_port(check) {
+        Some(target) if defined_port == 0 => target == port,
+        Some(target) => target == defined_port,
+        None => defined_port == 0,
+    };
+    if defined.iter().any(covers) {
         return None;
     }
     Some(format!(
@@ -208,14 +217,7 @@ fn unchecked_port(number: u64, local: &LocalState) -> Option<String> {
 
 fn target_port(check: &CheckDefinition) -> Option<Port> {
     let CheckKind::ActiveCheck(check) = &check.kind else { return None };
-    match &check.target {
-        CheckTarget::Http(http) => parse_http_url(&http.url, None).ok()?.port_or_known_default(),
-        CheckTarget::Tcp { address, .. }
-        | CheckTarget::Udp { address }
-        | CheckTarget::Grpc { address, .. }
-        | CheckTarget::H2Ping { address, .. } => Some(HostPort::parse(address).ok()?.port),
-        CheckTarget::Script { .. } => None,
-    }
+    check.target.port()
 }
 
 fn parse(number: u64, body: &[u8], local: &LocalState, unix_us: u64) -> Result<HolderClaim, Failure> {
@@ -232,6 +234,8 @@ fn parse(number: u64, body: &[u8], local: &LocalState, unix_us: u64) -> Result<H
         number,
         service: service_registration(body.service.to_string().as_bytes())?,
         chooses_id: body.choose_id,
+        has_default_id: body.default_id,
+        serves_udp: body.udp,
         attaches: body.attach,
         phase: body.phase.unwrap_or(HolderPhase::Ready),
         status,

@@ -47,7 +47,7 @@ function instanceState(instance, past) {
     kind = "secondary";
     label = "not the writer";
   } else if (exclusion !== null && exclusion !== status) {
-    kind = ["silent", "flapping"].includes(exclusion) ? "avoided" : "excluded";
+    kind = ["silent", "flapping", "unchecked"].includes(exclusion) ? "avoided" : "excluded";
     label = EXCLUSIONS.get(exclusion) ?? exclusion;
   } else if (status === "passing" && instance.reason) {
     kind = "agentless";

@@ -222,7 +222,7 @@ export class Store {
 
   /** Whether lookups avoid an instance because of doubts about its host. */
   isAvoided(instance) {
-    return ["silent", "flapping"].includes(this.routingOf(instance)?.left_out);
+    return ["silent", "flapping", "unchecked"].includes(this.routingOf(instance)?.left_out);
   }
 
   apply(change) {

@@ -6,7 +6,7 @@ use super::spare::CheckStream;
 use super::{CheckFault, Context};
 use crate::edge::turns::CallTurns;
 use crate::model::HostPort;
-use crate::os::connect::connect;
+use crate::os::connect::{connect, connect_unseen};
 use crate::os::shortage;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -25,6 +25,14 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// The running lookups. Each leaves its result and end time for the runs that have waited for it.
 pub(super) type Lookups = CallTurns<Option<(Instant, Vec<SocketAddr>)>>;
+
+/// Whether the server gets to see a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Handshake {
+    Complete,
+    /// See [`connect_unseen`].
+    Withheld,
+}
 
 /// Host and port of a target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,6 +95,14 @@ impl CheckAddress {
     /// Connects to the first address that accepts the connection. If all fail, returns the error of the first
     /// address.
     pub(super) async fn connect(&self, context: &Context) -> Result<CheckStream, CheckFault> {
+        self.connect_with(Handshake::Complete, context).await
+    }
+
+    pub(super) async fn connect_with(
+        &self,
+        handshake: Handshake,
+        context: &Context,
+    ) -> Result<CheckStream, CheckFault> {
         if context.uses_spares {
             let Some(connected) = context.spares.connect(self).await else {
                 context.note_failure(true);
@@ -98,7 +114,7 @@ impl CheckAddress {
         }
         let found =
             self.addresses(context).await.map_err(|fault| CheckFault::new(format!("dial tcp: {fault}")))?;
-        let stream = connect_first(&found).await.map_err(|(address, error)| {
+        let stream = connect_first(&found, handshake).await.map_err(|(address, error)| {
             context.note_failure(shortage::prevented_connection(&error, address));
             CheckFault::at(format_args!("dial tcp {address}: connect"), &error)
         })?;
@@ -114,14 +130,22 @@ impl CheckAddress {
 
 /// Tries `addresses` in order. The next attempt starts after [`ATTEMPT_DELAY`] or as soon as one has failed.
 /// This way an address that drops packets does not use up the time for the others.
-async fn connect_first(addresses: &[SocketAddr]) -> Result<TcpStream, (SocketAddr, io::Error)> {
+async fn connect_first(
+    addresses: &[SocketAddr],
+    handshake: Handshake,
+) -> Result<TcpStream, (SocketAddr, io::Error)> {
     let mut left = addresses.iter().copied();
     let mut trying = FuturesUnordered::new();
     let mut first_failure: Option<(SocketAddr, io::Error)> = None;
     let mut untried = None;
     loop {
         if let Some(address) = left.next() {
-            trying.push(async move { (address, connect(address).await) });
+            trying.push(async move {
+                match handshake {
+                    Handshake::Complete => (address, connect(address).await),
+                    Handshake::Withheld => (address, connect_unseen(address).await),
+                }
+            });
         }
         let more = left.len() > 0;
         tokio::select! {
@@ -179,9 +203,9 @@ pub(super) mod tests {
         let open = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("binds");
         let addr = open.local_addr().expect("is bound");
         let closed = closed_port();
-        let stream = connect_first(&[closed, closed, addr]).await.expect("connects");
+        let stream = connect_first(&[closed, closed, addr], Handshake::Complete).await.expect("connects");
         assert_eq!(stream.peer_addr().expect("is connected"), addr);
-        let (address, error) = connect_first(&[closed]).await.expect_err("is closed");
+        let (address, error) = connect_first(&[closed], Handshake::Complete).await.expect_err("is closed");
         assert_eq!((address, error.kind()), (closed, io::ErrorKind::ConnectionRefused));
     }
 
@@ -200,7 +224,9 @@ pub(super) mod tests {
         }
         let open = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("binds");
         let addr = open.local_addr().expect("is bound");
-        let connected = tokio::time::timeout(Duration::from_secs(5), connect_first(&[silent, addr])).await;
+        let connected =
+            tokio::time::timeout(Duration::from_secs(5), connect_first(&[silent, addr], Handshake::Complete))
+                .await;
         let stream = connected.expect("in time").expect("connects");
         assert_eq!(stream.peer_addr().expect("is connected"), addr);
     }

@@ -1,6 +1,7 @@
-//! TCP checks: connect, optionally with a TLS handshake. No application data is sent.
+//! TCP checks: connect, optionally with a TLS handshake. No application data is sent, and without TLS the server
+//! does not even see the connection.
 
-use super::net::CheckAddress;
+use super::net::{CheckAddress, Handshake};
 use super::{CheckFault, Context, Finding};
 use crate::model::{ActiveCheck, CheckTls};
 
@@ -19,7 +20,7 @@ pub(super) async fn run(
             return process.knock(addr).await.map_err(|error| CheckFault::at("dial tcp", &error));
         }
         match with_tls {
-            None => endpoint.connect(context).await.map(drop),
+            None => endpoint.connect_with(Handshake::Withheld, context).await.map(drop),
             #[cfg(feature = "agent")]
             Some(with_tls) => {
                 let mut stream = super::tls::connect(&endpoint, with_tls, &[], context).await?;

@@ -22,6 +22,7 @@ mod inputs;
 mod jobs;
 mod join_programs;
 mod keys;
+mod listener_watch;
 mod protection;
 mod registrars;
 mod reporter;
@@ -52,6 +53,7 @@ use gateway::Gateway;
 use health_checks::HealthChecks;
 use inputs::LoopInput;
 use jobs::BackgroundJobs;
+use listener_watch::ListenerWatch;
 use protection::ProtectionSweep;
 use reporter::StateReporter;
 use requesters::Requesters;
@@ -82,6 +84,7 @@ struct Driver {
     requesters: Requesters,
     jobs: BackgroundJobs,
     checks: HealthChecks,
+    listeners: ListenerWatch,
     diagnostics: DiagnosticQueue,
     force_leaves: ForceLeaves,
     /// With the callers that wait for its end.
@@ -132,6 +135,7 @@ impl Driver {
             self.discovery.next_wake(),
             self.termination.next_wake(),
             self.checks.registrars.next_wake(),
+            self.listeners.next_wake(),
             (self.sweep.is_some() || self.reporter.is_verifying()).then(|| self.clock.now()),
             of_program,
         ]

@@ -19,6 +19,7 @@ use super::initial_state::InitialState;
 use super::jobs::BackgroundJobs;
 use super::join_programs::JoinPrograms;
 use super::keys::KeyWatch;
+use super::listener_watch::ListenerWatch;
 use super::registrars::RegistrarWatch;
 use super::reporter::StateReporter;
 use super::requesters::Requesters;
@@ -119,6 +120,7 @@ impl BoundNode {
         let Self { setup, clock, data_dir, contents, plan, socket, addr, .. } = self;
         let advertise = without_zone(advertised(setup.addresses.advertise, addr));
         let running_ttls = contents.saved.as_ref().map(Saved::running_ttls).unwrap_or_default();
+        let has_rebooted = contents.saved.as_ref().is_some_and(Saved::predates_boot);
         let mut run = InitialState::new(contents, &plan, &setup, advertise, clock);
         // Before the state is saved and the lease renewed, so that a second crash cannot bring old states back.
         let lease = setup.data_dir.as_deref().map(StateLease::new);
@@ -157,6 +159,8 @@ impl BoundNode {
             Some(dir) => EofSurvey::resume(CacheFile::open(dir, cluster, runtime), &mut agent, now),
             None => EofSurvey::default(),
         };
+        let watched = cache_dir.map(|dir| CacheFile::open(dir, cluster, runtime));
+        let listeners = ListenerWatch::resume(watched, has_rebooted, view.clone(), &mut agent, now);
         let publisher = Publisher::new(builder, setup.withdraw_max);
         let mut reporter = StateReporter::new(publisher, key_watch, identity.name.key(), now);
         reporter.set_clock(started_unix_ms);
@@ -202,6 +206,7 @@ impl BoundNode {
             requesters,
             jobs: BackgroundJobs::new(),
             checks: HealthChecks::new(setup.check_rules, registrars, eof_survey, runtime.clone()),
+            listeners,
             diagnostics,
             force_leaves: ForceLeaves::new(run.former),
             sweep: None,

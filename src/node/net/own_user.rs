@@ -5,7 +5,7 @@
 //! agent has seen it closed and has then emptied its own socket.
 
 use crate::model::Instant;
-use crate::os::socket_owners::SocketOwners;
+use crate::os::sock_diag::SocketDiag;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -38,7 +38,7 @@ pub(in crate::node) enum Recipient {
 /// Decides which addresses belong to the agent's own user.
 #[derive(Debug)]
 pub(in crate::node) struct OwnUserFilter {
-    owners: SocketOwners,
+    owners: SocketDiag,
     own_addr: SocketAddr,
     addresses: VerifiedAddresses,
     next_warning: Instant,
@@ -47,7 +47,7 @@ pub(in crate::node) struct OwnUserFilter {
 impl OwnUserFilter {
     /// `own_addr` is that of the gossip socket. Fails if the kernel does not even report that socket.
     pub(in crate::node) fn new(own_addr: SocketAddr) -> io::Result<Self> {
-        let owners = SocketOwners::open()?;
+        let owners = SocketDiag::open()?;
         let missing = || io::Error::other("the kernel does not list UDP sockets (module udp_diag)");
         let user = owners.of_udp(own_addr, own_addr)?.ok_or_else(missing)?;
         let addresses = VerifiedAddresses { user, states: BTreeMap::new(), has_closing: false };

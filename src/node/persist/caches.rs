@@ -117,6 +117,27 @@ impl CachedRows for PortsIgnoringEof {
     }
 }
 
+/// The ID and port of each local instance that has had a listener, and whether it is withdrawn because that has gone.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(in crate::node) struct WatchedListeners(pub(in crate::node) Vec<(String, Port, bool)>);
+
+impl CachedRows for WatchedListeners {
+    const FILE: &str = "listeners";
+    type Row = (String, Port, bool);
+
+    fn from_rows(rows: Vec<Self::Row>) -> Self {
+        Self(rows)
+    }
+
+    fn to_rows(&self) -> Vec<Self::Row> {
+        self.0.clone()
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        self == other
+    }
+}
+
 /// The loop's end of the task that writes one file.
 pub(in crate::node) struct CacheFile<T>(watch::Sender<T>);
 
@@ -190,6 +211,7 @@ pub(crate) fn fuzz_caches(payload: &[u8]) {
     survives::<LostPrimaries>(&file);
     survives::<OutageOrigins>(&file);
     survives::<PortsIgnoringEof>(&file);
+    survives::<WatchedListeners>(&file);
 }
 
 async fn save_changes<T: CachedRows>(dir: PathBuf, cluster: String, mut latest: watch::Receiver<T>) {

@@ -28,7 +28,7 @@ mod writer;
 
 #[cfg(feature = "agent")]
 pub(crate) use caches::fuzz_caches;
-pub(in crate::node) use caches::{CacheFile, PortsIgnoringEof, ServiceHealthFiles};
+pub(in crate::node) use caches::{CacheFile, PortsIgnoringEof, ServiceHealthFiles, WatchedListeners};
 pub(crate) use holders::HoldersFile;
 pub(in crate::node) use lease::StateLease;
 pub(crate) use reserve::{ReserveFile, SavedWithdrawal};

@@ -1,20 +1,17 @@
-"""The manual's recipe for MySQL and MariaDB, with a real server that other hosts reach."""
+"""Shoal's connections must not make a real MariaDB block a host."""
 
 import shutil
-
-import pytest
 
 from system.harness import Agent, Network, Page, hold, poll, poll_equal, programs
 
 # A twentieth of the default, so that a few port checks reach it.
 ERRORS_MAX = 5
-BLOCKED = "is blocked because of many connection errors"
 
 
 class Site:
     """The database at the manual's address, and two application hosts."""
 
-    def __init__(self, sandbox, server_settings):
+    def __init__(self, sandbox):
         programs.debian("mariadbd:mariadb-server-core", "mariadb-install-db:mariadb-server", "mysql:mariadb-client")
         network = Network(sandbox)
         self.db, *self.clients = self.hosts = [network.host(f"host-{n}", n) for n in (20, 21, 22)]
@@ -22,7 +19,7 @@ class Site:
         names = sandbox.home / "hosts"
         names.write_text("127.0.0.1 localhost\n" + "".join(f"{host.address} {host.name}\n" for host in self.hosts))
         sandbox.run("mount", "--bind", names, "/etc/hosts")
-        (self.db.home / "my.cnf").write_text(server_settings)
+        (self.db.home / "my.cnf").write_text("")
         flags = [f"--defaults-file={self.db.home}/my.cnf", f"--datadir={self.db.home}/db", "--innodb-log-file-size=4M"]
         self.db.run("mariadb-install-db", *flags, "--skip-test-db")
         flags += ["--user=root", f"--socket={self.db.home}/db.sock", f"--max-connect-errors={ERRORS_MAX}"]
@@ -40,14 +37,14 @@ def recipe():
     return Page.read("docs/reference/special-services.md").section("MySQL and MariaDB")
 
 
-@pytest.mark.parametrize("setting", ["default", "manual", "skip_name_resolve"])
-def test_long_outage_of_the_agent_blocks_application_hosts_only_without_a_setting(sandbox, setting):
-    settings = {"default": "", "manual": recipe().blocks("ini")[0], "skip_name_resolve": f"[mysqld]\n{setting}\n"}
-    site = Site(sandbox, settings[setting])
+def test_neither_tcp_checks_nor_a_long_outage_of_the_agent_block_a_host(sandbox):
+    site = Site(sandbox)
     sandbox.run("shoal", "keygen", "key")
     flags = ["--key-file", str(sandbox.home / "key"), "--join", site.db.address]
     owner, *callers = (Agent(host, "--bind", host.address, *flags).start() for host in site.hosts)
     owner.cli("register", "db", "3306")
+    for agent in callers:
+        agent.cli("register", "external", f"{site.db.address}:3306", f"--check-tcp={site.db.address}:3306", "--interval=1s")
     expected = [(site.db.address, 3306)]
     poll("the instance arrives", lambda: all(agent.instances("db") == expected for agent in callers))
     assert site.login_errors() == ["", ""]
@@ -55,15 +52,15 @@ def test_long_outage_of_the_agent_blocks_application_hosts_only_without_a_settin
     owner.kill()
     hold("the database stays in use", lambda: callers[0].instances("db") == expected, 10 * ERRORS_MAX + 10)
 
-    errors = site.login_errors()
-    assert any(BLOCKED in error for error in errors) if setting == "default" else errors == ["", ""]
+    assert site.login_errors() == ["", ""]
+    assert len(callers[0].instances("external")) == len(callers)
 
 
 def test_check_logs_in_and_blocks_no_host(sandbox):
-    site = Site(sandbox, "")
+    site = Site(sandbox)
     host = site.clients[0]
     credentials = host.home / "mysql.cnf"
-    credentials.write_text(recipe().blocks("ini")[1])
+    credentials.write_text(recipe().blocks("ini")[0])
     (definition,) = recipe().blocks("toml")
     # The checks have to outnumber the errors that the server tolerates.
     definition = definition.replace('"10s"', '"1s"').replace("/etc/shoal/mysql.cnf", str(credentials))
@@ -77,9 +74,9 @@ def test_check_logs_in_and_blocks_no_host(sandbox):
     hold("the check passes", lambda: status() == "passing", 2 * ERRORS_MAX)
     assert site.login_errors() == ["", ""]
 
-    credentials.write_text(recipe().blocks("ini")[1].replace("PASSWORD", "wrong"))
+    credentials.write_text(recipe().blocks("ini")[0].replace("PASSWORD", "wrong"))
     poll_equal("the check with a wrong password", status, "critical")
-    credentials.write_text(recipe().blocks("ini")[1])
+    credentials.write_text(recipe().blocks("ini")[0])
     poll_equal("the check with the right password", status, "passing")
     site.server.stop()
     poll_equal("the check without a server", status, "critical")

@@ -60,7 +60,7 @@ def test_deployments_and_log_rotations_fail_no_request_and_leave_no_process(netw
 
 def test_gunicorn_notifies_systemd_of_its_readiness(network, shoal):
     systemd = Systemd(WebHost(network, shoal, GUNICORN))
-    systemd.install("Type=notify\nNotifyAccess=all\n")
+    systemd.install("Type=notify\n")
 
     assert systemd.show(BLUE, "StatusText") == "Gunicorn arbiter booted"
     deploy_and_rotate(systemd, 2)

@@ -70,7 +70,8 @@ class Client:
         """Register an instance of a service, and send its heartbeats from a thread while this program runs.
 
         - `address`: IP address or host name. Defaults to this host's address.
-        - `id`: unique on this host. By default the name, so a second instance on this host needs one.
+        - `id`: unique on this host. By default the name, or NAME-PORT if a process on another port has that. If the
+          name has a definition or is a single writer, all processes share the default.
         - `weight`: share of traffic, relative to other instances. If given, it overrides the weight in a definition
           with the same id. Otherwise the definition's weight applies, or else 1.
         - `priority`: above 0 for a standby, which is returned only if no instance with a lower number is usable.
@@ -102,7 +103,7 @@ class Client:
             "Weights": {"Passing": share, "Warning": share},
             "Checks": [{**ttl_check(id or name, ttl), "DeregisterCriticalServiceAfter": REMOVED_AFTER}, *checks],
         }
-        return Registration(self._agent, definition, ttl, sets_weight=weight is not None)
+        return Registration(self._agent, definition, ttl, {"SetsWeight": weight is not None, "DefaultID": not id})
 
     def register_service(self, name: str, url: str, *, ttl: float = 10.0) -> None:
         """Register the service at a URL, and send no heartbeats: the program has to call `send_heartbeat`.

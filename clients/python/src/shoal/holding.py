@@ -23,11 +23,11 @@ class NoClaimsError(Error):
 class Claim:
     """Holds an instance by repeating a claim. The agent decides whether it counts, and says why not."""
 
-    def __init__(self, agent: Agent, definition: Mapping[str, object], *, sets_weight: bool = False) -> None:
-        """Prepare the claim, without sending it yet. With `sets_weight`, even a weight of 1 overrides a definition."""
-        self._sets_weight = sets_weight
+    def __init__(self, agent: Agent, definition: Mapping[str, object], terms: Mapping[str, bool]) -> None:
+        """Prepare the claim, without sending it yet. `terms` are further fields of the API's `Claim`."""
+        self._terms = terms
         self._agent, self._definition = agent, definition
-        self._id = str(definition["ID"])
+        self.id = str(definition["ID"])
         self._path = f"/v1/shoal/holders/{secrets.randbits(63) + 1}"
         self._receipt: object = None
         self._dismissed: str | None = None
@@ -35,22 +35,20 @@ class Claim:
 
     def send_heartbeat(self) -> None:
         """Send the claim."""
-        claim = {"Service": self._definition, "PID": os.getpid(), "Receipt": self._receipt}
-        if self._sets_weight:
-            claim["SetsWeight"] = True
+        claim = {"Service": self._definition, "PID": os.getpid(), "Receipt": self._receipt, **self._terms}
         with self._open("PUT", as_json(claim)) as response:
             standing = json.load(response)
             # Only the first answer has advice. Later warnings, such as that of a full disk, would repeat.
             if self._receipt is None and (warning := response.getheader("X-Shoal-Warning")):
-                _log.warning("%s: %s", self._id, warning)
-            self._receipt = standing["Receipt"]
+                _log.warning("%s: %s", self.id, warning)
+            self._receipt, self.id = standing["Receipt"], standing["Receipt"]["ID"]
             dismissed, maintenance = standing["Receipt"]["Dismissed"], standing["Maintenance"]
         if dismissed == "critical-too-long" and not self._dismissed:
-            _log.warning("%s was deregistered because a check was critical for too long", self._id)
+            _log.warning("%s was deregistered because a check was critical for too long", self.id)
         elif dismissed and not self._dismissed:
-            _log.warning("somebody deregistered %s: the instance will not be registered again", self._id)
+            _log.warning("somebody deregistered %s: the instance will not be registered again", self.id)
         if maintenance and maintenance != self._maintenance:
-            _log.warning("%s is in maintenance until an operator turns it off: %r", self._id, maintenance)
+            _log.warning("%s is in maintenance until an operator turns it off: %r", self.id, maintenance)
         self._dismissed, self._maintenance = dismissed, maintenance
 
     def release(self) -> None:

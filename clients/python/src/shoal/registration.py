@@ -43,13 +43,10 @@ class Registration:
     when that closes or crashes.
     """
 
-    def __init__(
-        self, agent: Agent, definition: Mapping[str, object], ttl: float, *, sets_weight: bool = False
-    ) -> None:
+    def __init__(self, agent: Agent, definition: Mapping[str, object], ttl: float, terms: Mapping[str, bool]) -> None:
         """Register the instance, and start to send heartbeats."""
-        self.id = str(definition["ID"])
         self._ttl = ttl
-        self._claim = Claim(agent, definition, sets_weight=sets_weight)
+        self._claim = Claim(agent, definition, terms)
         self._process = os.getpid()
         self._is_closing, self._is_closed = NativeEvent(), NativeEvent()
         # Without threads, uWSGI's master never releases the GIL. A thread that waits for it makes new workers hang.
@@ -68,6 +65,11 @@ class Registration:
             self._start()
             self.close()
             raise
+
+    @property
+    def id(self) -> str:
+        """The ID of the instance."""
+        return self._claim.id
 
     def _start(self) -> None:
         # This thread makes all further calls, so that no heartbeat can overtake the deregistration.

@@ -114,7 +114,7 @@ fn put_service(state: &mut LocalState, service: &ServiceRecord, now: Instant) {
     state.services.insert(service.id.clone(), Arc::new(service.clone()));
 }
 
-fn has_moved(from: &ServiceRecord, to: &ServiceRecord) -> bool {
+pub(super) fn has_moved(from: &ServiceRecord, to: &ServiceRecord) -> bool {
     (&from.address, from.port, &from.socket_path) != (&to.address, to.port, &to.socket_path)
 }
 

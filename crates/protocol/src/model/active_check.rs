@@ -1,3 +1,4 @@
+use super::{HostPort, Port, parse_http_url};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -62,6 +63,38 @@ pub enum CheckTarget {
 }
 
 impl CheckTarget {
+    /// The port that it connects to. A script has none.
+    pub fn port(&self) -> Option<Port> {
+        match self {
+            Self::Http(request) => parse_http_url(&request.url, None).ok()?.port_or_known_default(),
+            Self::Tcp { address, .. }
+            | Self::Udp { address }
+            | Self::Grpc { address, .. }
+            | Self::H2Ping { address, .. } => Some(HostPort::parse(address).ok()?.port),
+            Self::Script { .. } => None,
+        }
+    }
+
+    /// The same target at another port.
+    pub(crate) fn at_port(&self, port: Port) -> Option<Self> {
+        let mut moved = self.clone();
+        match &mut moved {
+            Self::Http(request) => {
+                let mut url = parse_http_url(&request.url, None).ok()?;
+                url.set_port(Some(port)).ok()?;
+                request.url = url.into();
+            }
+            Self::Tcp { address, .. }
+            | Self::Udp { address }
+            | Self::Grpc { address, .. }
+            | Self::H2Ping { address, .. } => {
+                *address = format!("{}:{port}", address.rsplit_once(':')?.0);
+            }
+            Self::Script { .. } => return None,
+        }
+        Some(moved)
+    }
+
     /// The texts that say what is checked.
     pub(super) fn subject(&self) -> Vec<&String> {
         match self {

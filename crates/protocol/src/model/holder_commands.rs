@@ -26,6 +26,9 @@ pub struct HolderClaim {
     pub service: ServiceDefinition,
     /// Lets the agent choose the id.
     pub chooses_id: bool,
+    /// Its id is only the default. The agent chooses one unless the name has a definition or is a single writer, because a new
+    /// process is then meant to replace the old one.
+    pub has_default_id: bool,
     /// Serves the instance as it is registered. `service` is used only if there is none.
     pub attaches: bool,
     /// How far the holder has come.
@@ -38,6 +41,8 @@ pub struct HolderClaim {
     pub owns_port: bool,
     /// See [`HolderTraits::has_foreign_port`](super::HolderTraits::has_foreign_port).
     pub has_foreign_port: bool,
+    /// See [`HolderTraits::serves_udp`](super::HolderTraits::serves_udp).
+    pub serves_udp: bool,
     /// See [`HolderTraits::pid`](super::HolderTraits::pid).
     pub pid: u32,
     /// It has just found its port closed, so earlier holders of that port are gone.

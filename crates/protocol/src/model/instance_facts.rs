@@ -72,6 +72,9 @@ pub struct HolderTraits {
     pub pid: u32,
     /// Something else listened at its port before it started, and may still do so.
     pub has_foreign_port: bool,
+    /// Its server has opened only a UDP socket. The file `holders` lacks this, because every claim repeats it.
+    #[serde(skip)]
+    pub serves_udp: bool,
 }
 
 impl Holder {

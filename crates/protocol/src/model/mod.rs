@@ -79,8 +79,8 @@ pub use output::{OUTPUT_BYTES_MAX, captured_output, shareable_output, shorten_ou
 pub use packed::{CheckText, PackedCheck, PackedEntry, PackedService, ServiceText};
 pub use pasted::syntax_error_cause;
 pub use port_checks::{
-    ContactablePorts, HANDSHAKE_ONLY, OpenPorts, PORT_CHECK_KEY, PortSign, PortToCheck, PortTrouble,
-    PortTroubles, UnaskedContact,
+    ContactablePorts, HANDSHAKE_ONLY, LISTENER_CHECK_PREFIX, OpenPorts, PORT_CHECK_KEY, PortSign,
+    PortToCheck, PortTrouble, PortTroubles, UnaskedContact,
 };
 pub use ports::{NamedPort, PORT_NAME_BYTES_MAX, named_ports};
 pub use prepared_query::PreparedQuery;

@@ -9,6 +9,8 @@ use std::net::IpAddr;
 
 /// The extension field of a service that names its [`OnAgentFailure`].
 const SERVICE_FIELD: u16 = 3;
+/// The extension field of a service whose server has opened only a UDP socket.
+const UDP_FIELD: u16 = 8;
 /// The extension field of a node that names the [`OnAgentFailure`] of all its services.
 const NODE_FIELD: u16 = 2;
 
@@ -18,6 +20,9 @@ const PORTS_MAX: usize = 512;
 /// Ports of a node that accept connections although its agent does not answer. Each has the number of members
 /// that connected.
 pub type OpenPorts = BTreeMap<Port, usize>;
+
+/// Begins the ID of the check that an instance has while its listener is gone. The instance's ID follows.
+pub const LISTENER_CHECK_PREFIX: &str = "_listener:";
 
 /// The metadata key with which an instance asks for port checks of the TCP handshake alone.
 pub const PORT_CHECK_KEY: &str = "shoal-port-check";
@@ -176,10 +181,25 @@ impl PackedService {
         }
     }
 
-    /// Whether the ID names a protocol other than TCP, as the IDs of containers and pods do.
-    pub fn id_excludes_tcp(&self) -> bool {
-        self.id().contains(":udp") || self.id().contains(":sctp")
+    /// See [`ServiceRecord::excludes_tcp`].
+    pub fn excludes_tcp(&self) -> bool {
+        excludes_tcp(self.id(), &self.read().extensions)
     }
+}
+
+impl ServiceRecord {
+    /// Whether its server is known to use another protocol than TCP, from `shoal run` or from the ID of a container or pod.
+    pub fn excludes_tcp(&self) -> bool {
+        excludes_tcp(self.id.as_str(), &self.extensions)
+    }
+
+    pub(crate) fn mark_as_udp(&mut self) {
+        self.extensions.insert(UDP_FIELD, Vec::new());
+    }
+}
+
+fn excludes_tcp(id: &str, extensions: &Extensions) -> bool {
+    id.contains(":udp") || id.contains(":sctp") || extensions.contains_key(&UDP_FIELD)
 }
 
 #[cfg(test)]

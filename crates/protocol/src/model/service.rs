@@ -57,6 +57,11 @@ pub struct ServiceRecord {
 }
 
 impl ServiceRecord {
+    /// Whether it has the option `single_writer`.
+    pub fn is_single_writer(&self) -> bool {
+        self.meta.get(super::SINGLE_WRITER_KEY).is_some_and(|value| value == "true")
+    }
+
     /// Creates an instance with an id and a name, and defaults for everything else.
     pub fn new(id: InstanceId, name: ServiceName) -> Self {
         Self {

@@ -35,10 +35,12 @@ pub fn is_host(text: &str) -> bool {
 
 /// Whether the address refers to the local host on every host: `127.0.0.1`, `::1`, `localhost`.
 pub fn is_loopback(text: &str) -> bool {
-    let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
     match text.parse::<IpAddr>() {
         Ok(ip) => ip.to_canonical().is_loopback(),
-        Err(_) => name == "localhost" || name.ends_with(".localhost"),
+        Err(_) => {
+            let mut labels = text.strip_suffix('.').unwrap_or(text).rsplit('.');
+            labels.next().is_some_and(|last| last.eq_ignore_ascii_case("localhost"))
+        }
     }
 }
 

@@ -225,7 +225,7 @@ pub(crate) fn given_out(view: &View, service: &str) -> Vec<GivenOut> {
         owner: found.node.key,
         id: found.record.id.to_owned(),
         priority: found.instance.record.priority(),
-        is_flapping: found.node.flapping,
+        is_doubted: found.node.flapping || found.node.is_unchecked(),
         is_silent: found.node.is_silent_for(found.instance),
         zone: zone_of(found),
         is_preferred: found.is_preferred(),

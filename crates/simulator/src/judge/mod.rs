@@ -51,7 +51,8 @@ pub(crate) struct GivenOut {
     pub(crate) owner: NodeKey,
     pub(crate) id: String,
     pub(crate) priority: u16,
-    pub(crate) is_flapping: bool,
+    /// Its agent is flapping or down.
+    pub(crate) is_doubted: bool,
     pub(crate) is_silent: bool,
     pub(crate) zone: ServiceLocality,
     /// Whether programs on the agent's host get it by the preference rule.

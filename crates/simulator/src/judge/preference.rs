@@ -53,7 +53,7 @@ pub(super) fn follows_preference(all: &[GivenOut], caller: Option<&CallerZone>) 
     {
         return Err(format!("prefers only silent hosts, although {responding} responds"));
     }
-    let trusted: Vec<_> = primaries.iter().filter(|it| !it.is_silent && !it.is_flapping).collect();
+    let trusted: Vec<_> = primaries.iter().filter(|it| !it.is_silent && !it.is_doubted).collect();
     let has_its_zone =
         |it: &GivenOut| caller.is_none() || preferred.iter().any(|other| other.zone == it.zone);
     if let Some(excluded) = trusted.iter().find(|it| !it.is_preferred && has_its_zone(it)) {
@@ -63,8 +63,10 @@ pub(super) fn follows_preference(all: &[GivenOut], caller: Option<&CallerZone>) 
     if trusted.len() * 2 < primaries.len() {
         return Ok(());
     }
-    if let Some(doubted) = preferred.iter().find(|it| it.is_silent || it.is_flapping) {
-        return Err(format!("prefers {doubted} on a silent or flapping host, although enough others pass"));
+    if let Some(doubted) = preferred.iter().find(|it| it.is_silent || it.is_doubted) {
+        return Err(format!(
+            "prefers {doubted} on a silent, flapping or unchecked host, although enough others pass"
+        ));
     }
     let Some(caller) = caller else { return Ok(()) };
     let instances = trusted.iter().filter(|it| it.zone == caller.zone).count() as f64 / trusted.len() as f64;
@@ -94,7 +96,7 @@ mod tests {
             owner: NodeKey(port.into()),
             id: word.to_owned(),
             priority: word.contains('1').into(),
-            is_flapping: word.contains('f'),
+            is_doubted: word.contains('f'),
             is_silent: word.contains('s'),
             zone: zone(&word[..1]),
             is_preferred: word.contains('*'),
@@ -116,7 +118,7 @@ mod tests {
             ("a* b", None, "excludes"),
             ("a b* b", Some(0.9), "excludes"),
             ("a* a af", Some(0.5), "excludes"),
-            ("a* af*", None, "on a silent or flapping host"),
+            ("a* af*", None, "on a silent, flapping or unchecked host"),
             ("a* b*", Some(0.6), "its own zone has enough"),
             ("a b* bf", Some(0.5), "its own zone has enough"),
         ] {

@@ -83,6 +83,8 @@ impl Application {
             note: String::new(),
             owns_port: true,
             has_foreign_port: false,
+            has_default_id: false,
+            serves_udp: false,
             pid: 0,
             found_port_closed: false,
             receipt: None,

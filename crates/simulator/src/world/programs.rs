@@ -142,6 +142,19 @@ impl World {
         Some(found.filter(|(found, _)| !found.is_empty()).map(|(found, name)| (name, found)).collect())
     }
 
+    /// Like [`Self::given_out`], but with the usable instances that rank behind others.
+    pub fn usable(&self, host: HostId) -> Option<BTreeMap<String, Vec<SocketAddr>>> {
+        let mut window = AgentView::of(self.answering(host)?, 100, self.now());
+        let view = window.view();
+        let mut found: BTreeMap<String, Vec<SocketAddr>> = BTreeMap::new();
+        for instance in
+            view.services().flat_map(|service| crate::calls::given_out(&view, service.name.as_str()))
+        {
+            found.entry(instance.service).or_default().push(instance.addr);
+        }
+        Some(found)
+    }
+
     /// When the next request is due.
     pub(super) fn call_due(&self) -> Option<Instant> {
         self.calls.as_ref().map(|calls| calls.due())

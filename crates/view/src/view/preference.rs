@@ -1,6 +1,6 @@
 //! The preference rule: lookups return only the best usable instances.
 //!
-//! Better means, in this order: a lower priority, a host that is neither silent nor flapping, and a zone that
+//! Better means, in this order: a lower priority, a host that is not silent, flapping or without its agent, and a zone that
 //! [`super::zones`] has chosen. Each priority is ranked on its own, so its groups are those that callers will get once
 //! the lower priorities are gone. [`super::lookup`] decides which instances compete. Most responses omit the worse
 //! groups, because resolvers and proxies reorder what they get.
@@ -42,7 +42,7 @@ pub enum ZoneCallers {
 pub struct PreferenceSettings {
     /// Lookups return all usable instances.
     pub is_off: bool,
-    /// The whole rule also holds for `?passing`. Otherwise these answers exclude only standbys and silent hosts.
+    /// The whole rule also holds for `?passing`. Otherwise these answers exclude only standbys, silent hosts and unchecked instances.
     pub in_passing: bool,
     /// For whom zones count.
     pub zone_callers: ZoneCallers,
@@ -51,7 +51,7 @@ pub struct PreferenceSettings {
 /// How much of the rule holds for an answer. Each includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PreferenceScope {
-    /// Priorities and silent hosts.
+    /// Priorities, silent hosts and unchecked instances.
     Silence,
     /// Flapping hosts.
     Flapping,
@@ -67,7 +67,7 @@ pub type Candidate<'a> = (&'a Node, &'a Instance, Health);
 pub struct InstanceRank {
     /// 0 if nothing better passes. Groups with higher numbers follow in this order.
     pub group: usize,
-    /// Why it is in a later group: `standby`, `silent`, `flapping`, `zone`, `overflow` if it is in the caller's own zone,
+    /// Why it is in a later group: `standby`, `silent`, `flapping`, `unchecked`, `zone`, `overflow` if it is in the caller's own zone,
     /// `warning` for a caller that prefers passing instances, or `unhealthy`.
     pub reason: Option<&'static str>,
 }
@@ -100,11 +100,12 @@ struct PreferenceKey {
 }
 
 impl PreferenceKey {
-    fn reason(self, best: Self) -> &'static str {
+    fn reason(self, best: Self, is_unchecked: bool) -> &'static str {
         match self {
             _ if self.is_unhealthy != best.is_unhealthy => "unhealthy",
             _ if self.priority != best.priority => STANDBY,
             Self { doubt: HostDoubt::Silent, .. } if self.doubt != best.doubt => "silent",
+            _ if self.doubt != best.doubt && is_unchecked => "unchecked",
             _ if self.doubt != best.doubt => "flapping",
             _ if self.distance == best.distance => "warning",
             Self { distance: ZoneDistance::OwnZone, .. } => "overflow",
@@ -123,6 +124,7 @@ pub(super) struct RankTraits {
     capacity: u16,
     is_silent: bool,
     is_flapping: bool,
+    is_unchecked: bool,
     /// Empty unless zones count.
     locality: ServiceLocality,
 }
@@ -145,7 +147,7 @@ impl<'a> RankedCandidate<'a> {
 
     fn note_priority_and_doubt(&mut self, scope: PreferenceScope) {
         self.key.priority = self.traits.priority;
-        if scope >= PreferenceScope::Flapping && self.traits.is_flapping {
+        if self.traits.is_unchecked || (scope >= PreferenceScope::Flapping && self.traits.is_flapping) {
             self.key.doubt = HostDoubt::Flapping;
         }
         if self.traits.is_silent {
@@ -216,6 +218,7 @@ impl View {
             capacity: weights.passing.max(1),
             is_silent: node.is_silent_for(instance),
             is_flapping: node.flapping,
+            is_unchecked: node.is_unchecked(),
             locality: if self.counts_zones(scope) {
                 ServiceLocality::of_instance(&instance.record, &node.record)
             } else {
@@ -261,8 +264,10 @@ impl View {
         sorted.sort_by_key(|it| it.key);
         let Some(best) = sorted.first().map(|it| it.key) else { return };
         for (number, group) in sorted.chunk_by_mut(|a, b| a.key == b.key).enumerate().skip(1) {
-            let rank = InstanceRank { group: number.min(GROUP_MAX), reason: Some(group[0].key.reason(best)) };
-            group.iter_mut().for_each(|it| it.rank = rank);
+            for candidate in group {
+                let reason = Some(candidate.key.reason(best, candidate.traits.is_unchecked));
+                candidate.rank = InstanceRank { group: number.min(GROUP_MAX), reason };
+            }
         }
     }
 

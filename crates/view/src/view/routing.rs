@@ -19,7 +19,7 @@ pub struct RoutedInstance {
     pub instance: Arc<Instance>,
     /// Its health. A last resort has a warning while it is needed.
     pub health: Health,
-    /// Why lookups do not return it: its health, or an [`InstanceRank::reason`](super::InstanceRank).
+    /// Why lookups do not return it: its health, `loopback`, or an [`InstanceRank::reason`](super::InstanceRank).
     pub exclusion: Option<&'static str>,
     /// Its share of the traffic within its group.
     pub weight: u16,
@@ -31,7 +31,11 @@ impl RoutedInstance {
             node: Arc::clone(found.node),
             instance: Arc::clone(found.instance),
             health: found.health,
-            exclusion: found.rank.map_or(Some(found.health.as_str()), |rank| rank.reason),
+            exclusion: match found.rank {
+                Some(rank) => rank.reason,
+                None if found.is_out_of_reach && found.health.is_usable() => Some("loopback"),
+                None => Some(found.health.as_str()),
+            },
             weight: found.weight,
         }
     }

@@ -45,6 +45,7 @@ pub(super) enum AddressKind {
     Ipv6,
     Both,
     Name,
+    Loopback,
 }
 
 #[derive(Debug, Clone)]
@@ -147,12 +148,12 @@ impl ModelHost {
 
 impl ModelInstance {
     fn draw(number: u16, host: ModelHost, rng: &mut SmallRng) -> Self {
-        use AddressKind::{Both, Ipv4, Ipv6, Name, OfHost};
+        use AddressKind::{Both, Ipv4, Ipv6, Loopback, Name, OfHost};
         use CheckStatus::{Critical, Passing, Warning};
         Self {
             number,
             host,
-            address: pick(rng, &[OfHost, OfHost, Ipv4, Ipv4, Ipv6, Both, Name]),
+            address: pick(rng, &[OfHost, OfHost, Ipv4, Ipv4, Ipv6, Both, Name, Loopback]),
             tags: pick(rng, &[vec![], vec!["x"], vec!["X"], vec!["y"], vec!["x", "y"]]),
             has_named_port: rng.random(),
             is_blue: rng.random(),
@@ -173,6 +174,7 @@ impl ModelInstance {
         match self.address {
             AddressKind::OfHost => Some(format!("10.0.0.{}", self.host.number)),
             AddressKind::Ipv4 | AddressKind::Both => Some(format!("10.1.0.{}", self.number)),
+            AddressKind::Loopback => Some(format!("127.1.0.{}", self.number)),
             AddressKind::Ipv6 | AddressKind::Name => None,
         }
     }

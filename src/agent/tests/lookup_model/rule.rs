@@ -77,6 +77,9 @@ fn writers(cluster: &ModelCluster) -> Option<Instances<'_>> {
 /// Steps 1 and 2: the instances that match, and are usable.
 fn usable<'a>(cluster: &'a ModelCluster, request: &ModelRequest) -> Instances<'a> {
     let matches = |it: &&ModelInstance| {
+        if it.address == AddressKind::Loopback && it.host.number != 1 {
+            return false;
+        }
         let has = |tag: &str| it.tags.iter().any(|own| own.eq_ignore_ascii_case(tag));
         request.tags.iter().all(|tag| has(tag))
             && !request.without_tag.is_some_and(has)
@@ -130,7 +133,11 @@ fn in_cluster(catalog: &ModelCatalog, cluster: &ModelCluster, request: &ModelReq
     let eighths = if responding == live.len() { 8 } else { (8 * responding).div_ceil(live.len()) };
     let total = |all: &Instances<'_>| all.iter().map(|it| usize::from(weight(it).max(1))).sum::<usize>();
     let not_silent: Instances<'_> = found.iter().copied().filter(|it| !is_silent(it)).collect();
-    let steady = not_silent.iter().copied().filter(|it| !is_whole || !flaps(it)).collect();
+    let steady = not_silent
+        .iter()
+        .copied()
+        .filter(|it| it.host.state != HostState::AgentSilent && (!is_whole || !flaps(it)))
+        .collect();
     if applies
         && let Some(enough) =
             [steady, not_silent].into_iter().find(|rest| 2 * 8 * total(rest) >= eighths * total(&found))

@@ -6,7 +6,9 @@
 
 use crate::client::{Client, Endpoint};
 use crate::os;
+use crate::os::listeners::TcpListeners;
 use nix::unistd::Pid;
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,11 +29,16 @@ pub(super) struct CommandPort {
     began: Instant,
     /// Whether the port was ever closed on loopback. A container engine, for example, opens it for its command.
     was_closed_here: AtomicBool,
+    /// The inodes of the TCP listeners and UDP sockets that existed before the command started.
+    earlier: BTreeSet<u64>,
 }
 
 impl CommandPort {
+    /// Call this before the command starts.
     pub(super) fn new(client: Client) -> Self {
-        Self { client, began: Instant::now(), was_closed_here: false.into() }
+        let earlier =
+            TcpListeners::current().iter().map(|socket| socket.inode).chain(os::udp_inodes(None)).collect();
+        Self { client, began: Instant::now(), was_closed_here: false.into(), earlier }
     }
 
     pub(super) fn waited(&self) -> Duration {
@@ -40,7 +47,39 @@ impl CommandPort {
 
     /// Whether the command has had time to open a TCP port, and has opened a UDP port instead.
     pub(super) fn serves_udp(&self, port: u16) -> bool {
-        self.waited() > TCP_MAX && os::has_udp_socket(port)
+        self.waited() > TCP_MAX
+            && os::has_udp_socket(port)
+            && !self.are_strangers(&os::udp_inodes(Some(port)))
+    }
+
+    /// Whether connections to the address go to a listener that existed before the command started, and that it does not hold.
+    pub(super) async fn is_strangers(&self, address: &str, port: u16) -> bool {
+        let Ok(host) = host_of(&self.client, address).await else { return false };
+        let (ips, mut listeners) = (resolve(&host).await, TcpListeners::current());
+        listeners.retain(|socket| socket.address.port() == port && ips.iter().any(|ip| socket.serves(*ip)));
+        self.are_strangers(&Vec::from_iter(listeners.iter().map(|socket| socket.inode)))
+            && (address.is_empty() || is_this_host(&host).await)
+    }
+
+    fn are_strangers(&self, inodes: &[u64]) -> bool {
+        !inodes.is_empty()
+            && inodes.iter().all(|inode| self.earlier.contains(inode))
+            && !os::holds_below(Pid::this(), inodes)
+    }
+
+    /// Leaves a connection in the queue of the port's listener.
+    pub(super) async fn enqueue(&self, address: &str, port: u16) -> io::Result<()> {
+        let host = host_of(&self.client, address).await?;
+        let connected = timeout(CONNECT_MAX, os::connect::connect((host.as_str(), port))).await;
+        if matches!(connected, Ok(Ok(_))) { Ok(()) } else { self.accepts(address, port).await }
+    }
+
+    /// Whether the instance has a check that the agent runs, such as one of its definition.
+    pub(super) async fn is_checked(&self, id: &str) -> bool {
+        let checks = self.client.local_checks().await.unwrap_or_default();
+        checks.values().any(|check| {
+            check.service_id == id && !["", "ttl", "maintenance", "alias"].contains(&check.kind.as_str())
+        })
     }
 
     /// Succeeds if callers can connect, as far as this host can tell. An empty address means the node's.
@@ -84,16 +123,21 @@ async fn host_of(client: &Client, address: &str) -> io::Result<String> {
 
 async fn connect(host: &str, port: u16) -> io::Result<()> {
     let place = Endpoint::join(host, port);
-    match timeout(CONNECT_MAX, os::connect::connect((host, port))).await {
+    match timeout(CONNECT_MAX, os::connect::connect_unseen((host, port))).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(io::Error::new(error.kind(), format!("{place}: {error}"))),
         Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("{place}: no answer"))),
     }
 }
 
+async fn resolve(host: &str) -> Vec<IpAddr> {
+    let found = timeout(CONNECT_MAX, lookup_host((host, 0))).await;
+    found.into_iter().flatten().flatten().map(|addr| addr.ip()).collect()
+}
+
 /// Binding would not tell, because hosts of load balancers often allow any address.
 async fn is_this_host(host: &str) -> bool {
-    let Ok(Ok(found)) = timeout(CONNECT_MAX, lookup_host((host, 0))).await else { return false };
+    let found = resolve(host).await;
     let own: Vec<IpAddr> = nix::ifaddrs::getifaddrs()
         .into_iter()
         .flatten()
@@ -103,5 +147,5 @@ async fn is_this_host(host: &str) -> bool {
             v4.or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))
         })
         .collect();
-    found.map(|addr| addr.ip()).any(|ip| ip.is_loopback() || ip.is_unspecified() || own.contains(&ip))
+    found.into_iter().any(|ip| ip.is_loopback() || ip.is_unspecified() || own.contains(&ip))
 }

@@ -4,6 +4,8 @@
 //! accepts them. The agent says when that can be the case, and the command is then ready only once one of its own
 //! processes listens, or the other holder is gone. The agent knows because each holder reports its own listener.
 //!
+//! Any other socket that existed before the command started belongs to another program, so it counts only if a check decides.
+//!
 //! A socket that a service manager has passed accepts connections before the command has even started. The command is then ready
 //! once it takes a connection from that socket's queue.
 
@@ -65,7 +67,7 @@ impl Readiness {
         while claimant.phase() == ClaimPhase::Starting {
             if let Some(standing) = claimant.standing()
                 && let Err(error) = self.probe(claimant, &standing).await
-                && self.port.waited() > SILENT_MAX
+                && (self.port.waited() > SILENT_MAX || error.kind() == io::ErrorKind::AddrInUse)
                 && !std::mem::replace(&mut is_noted, true)
             {
                 note(format!("callers do not get {} until its port answers: {error}", claimant.id()));
@@ -95,7 +97,15 @@ impl Readiness {
     /// successor must not mistake this server for its own.
     async fn report_own_listener(&self, claimant: &Claimant) -> Option<ClaimStanding> {
         let standing = claimant.standing().filter(|it| it.port != 0)?;
+        let mut is_udp = false;
         while !os::listens_below(Pid::this(), standing.port) {
+            if !is_udp
+                && self.port.serves_udp(standing.port)
+                && self.port.accepts(&standing.address, standing.port).await.is_err()
+            {
+                is_udp = true;
+                claimant.advance(ClaimPhase::Ready, ListenerOwner::HolderWithUdp);
+            }
             // Some commands never listen, such as `docker run`, so this pause has no upper limit.
             tokio::time::sleep((self.port.waited() / 20).max(PAUSE_MIN)).await;
         }
@@ -116,7 +126,7 @@ impl Readiness {
     async fn await_accept(&self, address: &str, port: u16) -> io::Result<()> {
         let queued = || self.queued.lock().unwrap_or_else(PoisonError::into_inner);
         if queued().is_none() {
-            self.port.accepts(address, port).await?;
+            self.port.enqueue(address, port).await?;
         }
         let now = TcpListeners::open().map_or(0, |mut listeners| listeners.waiting(port));
         match queued().replace(now) {
@@ -154,6 +164,22 @@ impl Readiness {
             if must_wait {
                 return connected
                     .and(Err(io::Error::other(format!("another command still serves port {port}"))));
+            }
+            if connected.is_ok()
+                && listener != ListenerOwner::Holder
+                && !self.has_checks
+                && self.port.is_strangers(address, *port).await
+                && !self.port.is_checked(&claimant.id()).await
+            {
+                // The next listener will be the command's, even if no probe finds the port closed in between.
+                self.was_closed.store(true, Ordering::Relaxed);
+                return Err(io::Error::new(
+                    io::ErrorKind::AddrInUse,
+                    format!(
+                        "port {port} belongs to a process that was there before the command; if that is a proxy in front of the \
+                     command, add a check such as --check-http"
+                    ),
+                ));
             }
             connected.or_else(|error| {
                 if self.has_checks || self.port.serves_udp(*port) { Ok(()) } else { Err(error) }

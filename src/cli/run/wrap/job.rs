@@ -14,11 +14,12 @@ use super::signals::CommandSignal;
 use super::steps;
 use crate::os;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill, killpg, raise};
-use nix::unistd::{Pid, getpgrp, getsid, tcgetpgrp, tcsetpgrp};
-use rustix::process::WaitIdOptions;
+use nix::unistd::{Pid, getpgrp, getpid, getsid, tcgetpgrp, tcsetpgrp};
+use rustix::process::{WaitIdOptions, WaitOptions, wait};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
+use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use tokio::process::Child;
 use tokio::signal::unix::{Signal as Arrivals, SignalKind, signal};
@@ -57,9 +58,24 @@ impl ChildJob {
         loop {
             tokio::select! {
                 ended = self.child.wait() => return ended,
-                Some(()) = self.children.recv() => self.handle_stop(),
+                Some(()) = self.children.recv() => match self.reap_orphans() {
+                    Some(status) => return Ok(status),
+                    None => self.handle_stop(),
+                },
             }
         }
+    }
+
+    /// As a container's first process, this one inherits all orphans. Returns the command's status if it was among the exited.
+    fn reap_orphans(&self) -> Option<ExitStatus> {
+        while getpid().as_raw() == 1
+            && let Ok(Some((child, status))) = wait(WaitOptions::NOHANG)
+        {
+            if child.as_raw_pid() == self.group.as_raw() {
+                return Some(ExitStatus::from_raw(status.as_raw()));
+            }
+        }
+        None
     }
 
     /// Passes on a signal that this process has received.

@@ -8,6 +8,8 @@
 //! lists the intended differences.
 
 mod job;
+#[cfg(target_os = "linux")]
+mod notify;
 mod signals;
 mod steps;
 

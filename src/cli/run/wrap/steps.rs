@@ -64,13 +64,23 @@ fn step(name: &str, pid: Pid) -> Option<Command> {
 
 /// Starts the command in a process group of its own. The calling thread must outlive it.
 pub(super) fn spawn_command(words: &[OsString]) -> io::Result<Child> {
+    let variables = relayed_variables();
     if let Some(mut launcher) = step(LAUNCHER, Pid::this())
-        && let Ok(child) = launcher.args(words).spawn()
+        && let Ok(child) = launcher.args(words).envs(variables.clone()).spawn()
     {
         return Ok(child);
     }
     // A chroot may lack /proc.
-    Command::new(&words[0]).args(&words[1..]).process_group(0).spawn()
+    Command::new(&words[0]).args(&words[1..]).envs(variables).process_group(0).spawn()
+}
+
+/// Without a relay, the command notifies systemd itself.
+fn relayed_variables() -> Option<(&'static str, String)> {
+    #[cfg(target_os = "linux")]
+    if let Ok(manager) = std::env::var("NOTIFY_SOCKET") {
+        return Some(("NOTIFY_SOCKET", super::notify::start_relay(&manager).ok()?));
+    }
+    None
 }
 
 fn launch(wrapper: Pid, program: &OsStr, arguments: &[OsString]) -> ExitCode {
@@ -88,6 +98,10 @@ fn launch(wrapper: Pid, program: &OsStr, arguments: &[OsString]) -> ExitCode {
     for name in PID_VARIABLES {
         if std::env::var(name).is_ok_and(|pid| pid == wrapper.to_string()) {
             command.env(name, Pid::this().to_string());
+            // Since systemd 259, this variable names the receiver of the sockets too, but it is optional.
+            if name == "LISTEN_PID" {
+                command.env_remove("LISTEN_PIDFDID");
+            }
         }
     }
     let error = command.args(arguments).exec();

@@ -149,10 +149,8 @@ impl HolderDay {
 
     /// The ports that callers should get.
     fn expected(&self) -> BTreeSet<u16> {
-        let is_checked = |it: &ModelHolder| {
-            it.has_check
-                || (self.defined.is_some() && self.rules.has_defined_check && it.port == DEFINED_PORT)
-        };
+        let is_checked =
+            |it: &ModelHolder| it.has_check || (self.defined.is_some() && self.rules.has_defined_check);
         let serving = self.processes.iter().filter(|it| {
             it.phase == HolderPhase::Ready
                 && !it.is_dismissed
@@ -270,6 +268,8 @@ impl HolderDay {
             note: String::new(),
             owns_port: process.phase != HolderPhase::Starting,
             has_foreign_port: false,
+            has_default_id: false,
+            serves_udp: false,
             pid: 0,
             found_port_closed,
             receipt: process.receipt.clone(),
@@ -499,6 +499,8 @@ fn plain_claim(number: u64, name: &str) -> HolderCommand {
         note: String::new(),
         owns_port: false,
         has_foreign_port: false,
+        has_default_id: false,
+        serves_udp: false,
         pid: 0,
         found_port_closed: false,
         receipt: None,

@@ -538,6 +538,9 @@ impl LookupJudge {
                 excuse(DayRule::MissingInstance);
                 continue;
             }
+            let node = &nodes[owner.index()];
+            let is_unchecked = owner != host && node.run.is_none() && now() >= node.grace_until;
+            let doubt = doubt.or(is_unchecked.then_some(DoubtReason::Unchecked));
             if is_optional(workload, owner, doubt, answer) {
                 continue;
             }

@@ -394,6 +394,14 @@ impl Agent {
         self.input(now, |agent| agent.with_registry(|local, table, cx| local.excuse(trouble, table, cx)));
     }
 
+    /// Makes a local instance critical because it refuses connections, with `fault` as the check's output. `None` ends that, and so
+    /// does a new address or port.
+    pub fn report_listener(&mut self, id: &InstanceId, fault: Option<String>, now: Instant) {
+        self.input(now, |agent| {
+            agent.with_registry(|local, table, cx| local.report_listener(id, fault, table, cx))
+        });
+    }
+
     /// Publishes a value under `key`, or deletes it with `None`. An empty value is a value too. Nothing is sent
     /// if nothing changes. Values last until the agent ends: they are not part of [`Self::local`], which is
     /// saved.

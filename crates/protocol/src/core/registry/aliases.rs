@@ -7,6 +7,7 @@
 //!
 //! A target that is still registered with the host's Consul agent is followed through its copy.
 
+use super::listeners::{self, ListenerFaults};
 use crate::model::consul_copy::original_id;
 use crate::model::{Alias, CheckId, CheckKind, CheckStatus, InstanceId, LocalCheck, LocalState, NodeKey};
 use std::collections::{BTreeMap, BTreeSet};
@@ -141,7 +142,12 @@ impl Aliases {
     }
 
     /// The status of the alias check `id`, which has its target on this host.
-    pub(super) fn verdict_here(&self, state: &LocalState, id: &CheckId, alias: &Alias) -> AliasStatus {
+    pub(super) fn verdict_here(
+        &self,
+        host @ (state, _): HostHealth<'_>,
+        id: &CheckId,
+        alias: &Alias,
+    ) -> AliasStatus {
         if let Some(service) = &alias.service
             && followed_instance(state, service).is_none()
         {
@@ -149,18 +155,21 @@ impl Aliases {
         }
         let mut seen = BTreeSet::from([id.clone()]);
         let mut worst = Worst::default();
-        self.look(state, alias.service.as_ref(), &mut seen, &mut worst);
+        self.look(host, alias.service.as_ref(), &mut seen, &mut worst);
         worst.verdict()
     }
 
     fn look(
         &self,
-        state: &LocalState,
+        host @ (state, listener_faults): HostHealth<'_>,
         service: Option<&InstanceId>,
         seen: &mut BTreeSet<CheckId>,
         worst: &mut Worst,
     ) {
         let service = service.and_then(|id| followed_instance(state, id));
+        if let Some(fault) = service.and_then(|id| listener_faults.get(id)) {
+            worst.take(listeners::NAME, CheckStatus::Critical, fault);
+        }
         let own = service.into_iter().flat_map(|service| state.checks.of(Some(service)));
         for check in state.checks.of(None).chain(own).filter(|check| check.counts()) {
             if !seen.insert(check.definition.id.clone()) {
@@ -172,7 +181,7 @@ impl Aliases {
                     if missing.is_some() {
                         worst.take(&check.definition.name, CheckStatus::Critical, &check.output);
                     } else {
-                        self.look(state, inner.service.as_ref(), seen, worst);
+                        self.look(host, inner.service.as_ref(), seen, worst);
                     }
                 }
                 _ => worst.take(&check.definition.name, check.status, &check.output),
@@ -180,6 +189,9 @@ impl Aliases {
         }
     }
 }
+
+/// All that decides the health of this host's instances.
+type HostHealth<'a> = (&'a LocalState, &'a ListenerFaults);
 
 /// The instance whose checks stand for the target `id`. While an instance moves from Consul, that is its copy until the
 /// checks of the new registration have results.

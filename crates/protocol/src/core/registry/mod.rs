@@ -9,6 +9,7 @@ mod capacity;
 mod check_outputs;
 mod checks;
 pub(crate) mod limits;
+mod listeners;
 mod other_entries;
 mod publication;
 mod registrations;
@@ -25,8 +26,8 @@ use crate::core::replica::catalog::Catalog;
 use crate::core::stats::Stats;
 use crate::model::remote_drains::DrainLedger;
 use crate::model::{
-    CheckId, CheckStatus, EntryKey, HolderCommand, HolderError, Instant, LocalCommand, LocalError,
-    LocalState, NodeKey,
+    CheckId, CheckStatus, EntryKey, HolderCommand, HolderError, InstanceId, Instant, LocalCommand,
+    LocalError, LocalState, NodeKey,
 };
 use aliases::Changed;
 use check_outputs::RUMOURS_MAX;
@@ -183,6 +184,24 @@ impl LocalRegistry {
         if cx.own.serves_host()
             && let Some(after) = self.registrations.finding(id, number, status, output, cx.now)
         {
+            self.set(after, table, cx);
+        }
+    }
+
+    /// Makes an instance critical with this `fault` as the output, or ends that.
+    pub(crate) fn report_listener(
+        &mut self,
+        id: &InstanceId,
+        fault: Option<String>,
+        table: &mut OwnTable<'_>,
+        cx: &mut Cx,
+    ) {
+        if !cx.own.serves_host() || !self.registrations.set_listener_fault(id, fault, &cx.config, cx.now) {
+            return;
+        }
+        self.publish(&EntryKey::Check(listeners::check_id(id)), table, cx);
+        let changed = Changed { of: [Some(id.clone())].into(), ..Changed::default() };
+        if let Some(after) = self.registrations.followed_here(&changed, cx.now) {
             self.set(after, table, cx);
         }
     }

@@ -166,7 +166,7 @@ impl LocalRegistry {
         let EntryKey::Check(id) = key else { return None };
         let record = match self.shown_check(id) {
             Some(check) => self.published_check(id, check, catalog, cx),
-            None => self.drain_check(id, cx)?,
+            None => self.registrations.listener_check(id).or_else(|| self.drain_check(id, cx))?,
         };
         Some(Bytes::from(record::encode(&Entry::Check(record))))
     }

@@ -7,14 +7,15 @@
 use super::aliases::{AliasStatus, Aliases, Changed, alias_of};
 use super::check_outputs::OutdatedOutputs;
 use super::checks::Schedule;
+use super::listeners::{self, ListenerFaults};
 use crate::core::config::Config;
 use crate::core::damping::CheckDamping;
 use crate::core::damping::InstanceRole;
 use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::local;
 use crate::model::{
-    Alias, CheckId, CheckStatus, EntryKey, Instant, LocalCheck, LocalState, NodeKey, OnAgentFailure,
-    SINGLE_WRITER_KEY, ServiceRecord, ServiceText,
+    Alias, CheckId, CheckRecord, CheckStatus, EntryKey, InstanceId, Instant, LocalCheck, LocalState, NodeKey,
+    OnAgentFailure, ServiceRecord, ServiceText,
 };
 use imbl::ordmap::DiffItem;
 use imbl::ordset;
@@ -29,13 +30,14 @@ pub(super) struct Registrations {
     pub(super) schedule: Schedule,
     pub(super) outdated_outputs: OutdatedOutputs,
     pub(super) aliases: Aliases,
+    listener_faults: ListenerFaults,
 }
 
 /// What a new state changes.
 #[derive(Debug, Default)]
 pub(super) struct RegistrationDelta {
     /// The instances that were removed because their last holder crashed.
-    pub(super) crashed: Vec<crate::model::InstanceId>,
+    pub(super) crashed: Vec<InstanceId>,
     /// The catalog entries that may differ, in the order in which to write them.
     pub(super) entries: Vec<EntryKey>,
     /// Checks whose last run has to end.
@@ -55,6 +57,7 @@ impl Registrations {
             schedule: Schedule::new(rng.clone()),
             outdated_outputs: OutdatedOutputs::new(rng),
             aliases: Aliases::new(own),
+            listener_faults: ListenerFaults::new(),
         }
     }
 
@@ -74,15 +77,49 @@ impl Registrations {
     /// The checks that are reported as worse than they are, each with the roles of the instances here that it concerns.
     pub(super) fn delayed(&self) -> Vec<(CheckId, Vec<InstanceRole>)> {
         let concerned = |id: &CheckId| {
-            let of = self.state.checks.get(id).and_then(|check| check.definition.service_id.as_ref());
+            let registered = self.state.checks.get(id).map(|check| check.definition.service_id.clone());
+            let of = registered.unwrap_or_else(|| listeners::instance_of(id));
             let services = self.state.services.values();
-            let services = services.filter(|service| of.is_none_or(|of| service.id == *of));
+            let services = services.filter(|service| of.as_ref().is_none_or(|of| service.id == *of));
             services.map(|service| InstanceRole::of(&ServiceText::of(service))).collect()
         };
         self.damping.delayed_checks().map(|id| (id.clone(), concerned(id))).collect()
     }
 
+    /// The check with this ID, if it is for a listener that has gone or keeps going.
+    pub(super) fn listener_check(&self, id: &CheckId) -> Option<CheckRecord> {
+        let instance = listeners::instance_of(id)
+            .filter(|instance| !self.state.checks.suspended().contains(instance))?;
+        let fault = self.listener_faults.get(&instance);
+        let is_damped = self.damping.told(id, CheckStatus::Passing) == CheckStatus::Critical;
+        (fault.is_some() || is_damped).then(|| listeners::record(instance, fault))
+    }
+
     // ---- changes
+
+    /// Returns whether that is news.
+    pub(super) fn set_listener_fault(
+        &mut self,
+        id: &InstanceId,
+        fault: Option<String>,
+        config: &Config,
+        now: Instant,
+    ) -> bool {
+        let known = self.listener_faults.get(id);
+        let Some(service) = self.state.services.get(id).filter(|_| known != fault.as_ref()) else {
+            return false;
+        };
+        let [before, after] = [known, fault.as_ref()]
+            .map(|fault| if fault.is_some() { CheckStatus::Critical } else { CheckStatus::Passing });
+        if !service.is_single_writer() {
+            self.damping.note(&listeners::check_id(id), before, after, config, now);
+        }
+        match fault {
+            Some(fault) => self.listener_faults.insert(id.clone(), fault),
+            None => self.listener_faults.remove(id),
+        };
+        true
+    }
 
     /// Resumes the checks of an earlier run of this agent.
     pub(super) fn resume(&mut self, now: Instant) {
@@ -101,9 +138,19 @@ impl Registrations {
         let has_new_facts = old.lacks_facts_of(new) || old.changed_in(new).any(|(.., later)| later.is_none());
         let mut changes = RegistrationDelta { has_new_facts, ..RegistrationDelta::default() };
         let of = &mut changes.for_aliases.of;
+        let mut with_new_server: Vec<InstanceId> = Vec::new();
         for item in before.services.diff(&self.state.services) {
             changes.entries.push(EntryKey::Service(changed_key(&item).clone()));
             of.insert(Some(changed_key(&item).clone()));
+            let has_other_server = match &item {
+                DiffItem::Add(..) => false,
+                DiffItem::Update { old: (_, old), new: (_, new) } => local::has_moved(old, new),
+                DiffItem::Remove(..) => true,
+            };
+            if has_other_server {
+                self.listener_faults.remove(changed_key(&item));
+                with_new_server.push(changed_key(&item).clone());
+            }
             if let DiffItem::Remove(id, _) = item
                 && let Some(facts) = old.get(id.as_str())
                 && facts.holders.iter().any(|holder| new.has_crashed(holder.number))
@@ -132,11 +179,12 @@ impl Registrations {
                     // Hiding that a writer passes would hide a conflict, and leave callers with the other writer.
                     let is_writer = owner
                         .and_then(|id| self.state.services.get(id))
-                        .is_some_and(|service| is_single_writer(service));
+                        .is_some_and(|service| service.is_single_writer());
                     if holder(&before) == holder(&self.state) && !starts_again && !is_writer {
                         self.damping.note(id, old.status, new.status, config, now);
                     } else {
                         self.damping.forget(id);
+                        with_new_server.extend(owner.cloned());
                     }
                     let had_run = starts_again && self.schedule.remove(id);
                     if self.schedule.put(new, now) || had_run {
@@ -160,6 +208,10 @@ impl Registrations {
             }
             changes.entries.push(EntryKey::Check(changed_key(&item).clone()));
         }
+        for id in with_new_server.iter().map(listeners::check_id) {
+            self.damping.forget(&id);
+            changes.entries.push(EntryKey::Check(id));
+        }
         for item in before.checks.suspended().diff(self.state.checks.suspended()) {
             let (ordset::DiffItem::Add(id) | ordset::DiffItem::Remove(id)) = item;
             if matches!(item, ordset::DiffItem::Remove(_)) && self.state.services.contains_key(id) {
@@ -167,7 +219,7 @@ impl Registrations {
             }
             changes.entries.push(EntryKey::Service(id.clone()));
             let checks = self.state.checks.of(Some(id)).map(|check| check.definition.id.clone());
-            changes.entries.extend(checks.map(EntryKey::Check));
+            changes.entries.extend(checks.chain([listeners::check_id(id)]).map(EntryKey::Check));
         }
         for (id, check) in redefined {
             match check {
@@ -184,6 +236,7 @@ impl Registrations {
         };
         changes.entries.sort_by_key(|key| match key {
             EntryKey::Check(id) if self.state.checks.get(id).is_some_and(|check| !improves(check)) => 0,
+            EntryKey::Check(id) if self.listener_check(id).is_some() => 0,
             EntryKey::Check(_) => 2,
             EntryKey::Node | EntryKey::Service(_) | EntryKey::Unknown(..) => 1,
         });
@@ -194,7 +247,7 @@ impl Registrations {
     pub(super) fn skip_run(&mut self, id: &CheckId, number: u64, config: &Config, now: Instant) -> bool {
         let Some(check) = self.state.checks.get(id) else { return false };
         let needs_results = |service: &Arc<ServiceRecord>| {
-            is_single_writer(service) || service.on_agent_failure() == OnAgentFailure::Critical
+            service.is_single_writer() || service.on_agent_failure() == OnAgentFailure::Critical
         };
         let is_needed = match &check.definition.service_id {
             Some(instance) => self.state.services.get(instance).is_some_and(needs_results),
@@ -237,7 +290,7 @@ impl Registrations {
     /// changes nothing.
     pub(super) fn followed_here(&self, changed: &Changed, now: Instant) -> Option<LocalState> {
         self.with_verdicts(self.aliases.reached(&self.state, changed), now, |id, alias| {
-            self.aliases.verdict_here(&self.state, id, alias)
+            self.aliases.verdict_here((&self.state, &self.listener_faults), id, alias)
         })
     }
 
@@ -276,8 +329,4 @@ fn changed_key<'a, K, V>(item: &DiffItem<'a, 'a, K, V>) -> &'a K {
         DiffItem::Add(key, _) | DiffItem::Remove(key, _) => key,
         DiffItem::Update { old: (key, _), .. } => key,
     }
-}
-
-fn is_single_writer(service: &ServiceRecord) -> bool {
-    service.meta.get(SINGLE_WRITER_KEY).is_some_and(|value| value == "true")
 }

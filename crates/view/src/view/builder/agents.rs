@@ -45,6 +45,10 @@ impl AgentState {
         }
     }
 
+    pub(in crate::view) const fn is_down(&self) -> bool {
+        !self.restarting && !self.is_quarantined && (self.silence.is_some() || !self.status.is_live())
+    }
+
     /// The ports that accept connections without a sign of life.
     fn quiet_ports(&self) -> impl Iterator<Item = (&Port, &PortTrouble)> {
         let all = self.troubles.iter().flat_map(|troubles| troubles.iter());
@@ -108,7 +112,10 @@ impl ViewBuilder {
     /// The agent of a shown node changed its state.
     pub(super) fn change_agent(&mut self, name: &Folded, state: &AgentState) {
         let node = Arc::clone(self.next.nodes.get(&**name).expect("the caller saw that it is shown"));
-        if state.silence != node.agent.silence || state.quiet_ports().ne(node.agent.quiet_ports()) {
+        if state.silence != node.agent.silence
+            || state.is_down() != node.agent.is_down()
+            || state.quiet_ports().ne(node.agent.quiet_ports())
+        {
             self.touch_ranks_of(name);
         }
         let previous = node.serf.record.status();

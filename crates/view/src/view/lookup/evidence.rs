@@ -7,7 +7,8 @@
 //! 2. **A port check.** An instance whose port accepts connections is usable, whatever is known about its agent. If its server
 //!    hangs, it is a last resort.
 //! 3. **Silence.** An instance on a silent host or at a mute port is usable, and ranks behind the others of its priority.
-//! 4. **Flapping.** An instance whose agent keeps failing ranks before silent ones. While its agent is quarantined it is a
+//! 4. **Flapping or unchecked.** An instance whose agent keeps failing or is down ranks before silent ones.
+//!    While its agent is quarantined it is a
 //!    [last resort](crate::view::last_resort), unless its port was open.
 
 use crate::model::{OnAgentFailure, Port, PortToCheck, PortTrouble, Silence};
@@ -46,6 +47,7 @@ impl Substitutes {
 pub(in crate::view) enum HostDoubt {
     #[default]
     None,
+    /// Or its agent is down.
     Flapping,
     Silent,
 }
@@ -55,8 +57,7 @@ impl Instance {
     pub(in crate::view) fn may_lack_tcp(&self) -> bool {
         let has_check =
             |kinds: &[&str]| self.checks.values().any(|check| kinds.contains(&check.record.read().kind));
-        self.record.id_excludes_tcp()
-            || (has_check(&["udp"]) && !has_check(&["tcp", "http", "grpc", "h2ping"]))
+        self.record.excludes_tcp() || (has_check(&["udp"]) && !has_check(&["tcp", "http", "grpc", "h2ping"]))
     }
 }
 
@@ -94,6 +95,11 @@ impl Node {
         let PortToCheck::Port(port) = self.port_to_check(instance) else { return None };
         let trouble = *troubles.get(&port)?;
         (trouble.accepts_connections() || !instance.may_lack_tcp()).then_some(trouble)
+    }
+
+    /// Whether its agent is down without having announced a restart, so that nothing runs the checks of its instances.
+    pub fn is_unchecked(&self) -> bool {
+        self.agent.is_down()
     }
 
     /// Whether nothing shows that the instance still answers. Without a port that others can try, only its agent shows that.

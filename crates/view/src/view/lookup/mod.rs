@@ -27,7 +27,7 @@ use super::View;
 use super::last_resort::needs_last_resort;
 use super::preference::{InstanceRank, RankTraits, RankedCandidate};
 use super::table::{Instance, Node};
-use crate::model::{Health, Port, PortTrouble, Rtt, ServiceText};
+use crate::model::{Health, Port, PortTrouble, Rtt, ServiceText, is_loopback};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,8 +43,10 @@ pub struct FoundInstance<'a> {
     pub record: ServiceText<'a>,
     /// Its health for this request: a last resort has a warning if it is needed, and is critical otherwise.
     pub health: Health,
-    /// Whether its health is good enough for the request.
+    /// Whether its health is good enough for the request, and its address leads to it.
     pub is_usable: bool,
+    /// Whether it has a loopback address on another host, which would lead callers to their own.
+    pub is_out_of_reach: bool,
     /// `None` unless it is usable, and has the node, the port and the address family of the request.
     pub rank: Option<InstanceRank>,
     /// Its share of the traffic within its group.
@@ -193,13 +195,18 @@ impl View {
         let named = port_of_label.or_else(|| record.named_port(request.port.as_deref()?));
         record.port = named.unwrap_or(record.port);
         let health = node.health_of(instance, last_resort);
+        let is_out_of_reach = !record.address.is_empty()
+            && is_loopback(record.address)
+            && !node.record.addr.ip().is_loopback()
+            && self.own_member().is_none_or(|own| own.member.key != node.key);
         let is_usable = match health {
+            _ if is_out_of_reach => false,
             Health::Passing => true,
             Health::Warning => !request.only_passing || (last_resort && node.is_held(instance)),
             Health::Critical | Health::Maintenance => false,
         };
         let weight = if health == Health::Warning { record.weights.warning } else { record.weights.passing };
-        Some(FoundInstance { node, instance, record, health, is_usable, rank: None, weight })
+        Some(FoundInstance { node, instance, record, health, is_usable, is_out_of_reach, rank: None, weight })
     }
 
     fn contender(&self, request: &LookupRequest, found: &FoundInstance<'_>) -> Option<LookupContender> {

@@ -21,13 +21,14 @@ pub(super) fn choose(state: &LocalState, claim: &HolderClaim) -> Result<Instance
     let service = &claim.service.service;
     let plain = |id: &InstanceId| Ok(InstanceChoice { id: id.clone(), displaces_to: None });
     let is_own = |id: &InstanceId| facts_of(state, id).is_some_and(|it| has_place(state, id, &it, service));
+    let chooses_id = claim.chooses_id || (claim.has_default_id && !has_one_instance(state, service));
     if let Some(receipt) = &claim.receipt {
         // While the agent did not know the holder, it may have given the id to another port.
-        if !claim.chooses_id || claim.attaches || is_free(state, &receipt.id) || is_own(&receipt.id) {
+        if !chooses_id || claim.attaches || is_free(state, &receipt.id) || is_own(&receipt.id) {
             return plain(&receipt.id);
         }
     }
-    if !claim.chooses_id {
+    if !chooses_id {
         return plain(&service.id);
     }
     let named = instances_of(state, &service.name);
@@ -51,6 +52,12 @@ pub(super) fn choose(state: &LocalState, claim: &HolderClaim) -> Result<Instance
         }
     }
     Err(HolderError::NoFreeId(service.name.clone()))
+}
+
+/// Whether all processes of the service on this host are meant to share one instance.
+fn has_one_instance(state: &LocalState, service: &ServiceRecord) -> bool {
+    let is_defined = |id: &InstanceId| facts_of(state, id).is_none_or(|facts| facts.definition.is_some());
+    service.is_single_writer() || instances_of(state, &service.name).into_iter().any(is_defined)
 }
 
 pub(super) fn is_same_name(one: &ServiceName, other: &ServiceName) -> bool {

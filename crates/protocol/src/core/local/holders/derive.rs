@@ -7,8 +7,8 @@ use super::{DRAIN_REASON, START_PREFIX};
 use crate::core::local::{deregister_service, remove_check, service_maintenance, ttl_of};
 use crate::model::phrases::TTL_EXPIRED;
 use crate::model::{
-    CheckDefinition, CheckId, CheckKind, CheckStatus, DefinedCheck, DerivedCheck, EntryKey, Holder,
-    HolderPhase, InstanceFacts, InstanceId, Instant, LocalCheck, LocalState, OWN_WEIGHTS_FIELD,
+    ActiveCheck, CheckDefinition, CheckId, CheckKind, CheckStatus, DefinedCheck, DerivedCheck, EntryKey,
+    Holder, HolderPhase, InstanceFacts, InstanceId, Instant, LocalCheck, LocalState, OWN_WEIGHTS_FIELD, Port,
     ServiceRecord, Weights, captured_output, named_ports,
 };
 use std::sync::Arc;
@@ -55,7 +55,13 @@ pub(super) fn rebuild_with(
     let mut derivation = Derivation { state, id, facts: &facts, defined, results, derived: Vec::new(), now };
     let shown = derivation.best_holder();
     let record = match shown {
-        Some(holder) => Some(Arc::new(record_of(id, &facts, holder))),
+        Some(holder) => {
+            let mut record = record_of(id, &facts, holder);
+            if holder.traits.serves_udp {
+                record.mark_as_udp();
+            }
+            Some(Arc::new(record))
+        }
         None => facts.definition.clone(),
     };
     let set_aside = derivation.write(shown, record.as_ref(), has_expired);
@@ -123,7 +129,7 @@ impl<'a> Derivation<'a> {
             HolderPhase::Draining => 1,
             HolderPhase::Starting => 2,
             HolderPhase::Ready if holder.status == CheckStatus::Critical => 3,
-            HolderPhase::Ready => 3 + u8::from(self.deciding_checks(holder).all(passes)),
+            HolderPhase::Ready => 3 + u8::from(self.deciding_checks(holder).iter().all(passes)),
         };
         let facts = self.facts;
         let described =
@@ -132,10 +138,61 @@ impl<'a> Derivation<'a> {
     }
 
     /// The checks that the agent runs to find out whether a holder can serve.
-    fn deciding_checks<'b>(&'b self, holder: &'b Holder) -> impl Iterator<Item = &'b CheckDefinition> {
+    fn deciding_checks(&self, holder: &Holder) -> Vec<CheckDefinition> {
         let own = holder.description.iter().flat_map(|it| &it.checks).filter(|check| is_run_by_agent(check));
         let defined = self.defined.iter().filter(|_| self.is_at_defined_port(holder));
         own.chain(defined.map(|check| &*check.definition))
+            .cloned()
+            .chain(self.borrowed_checks(holder))
+            .collect()
+    }
+
+    /// For a holder without a check of its own: the checks of its definition's port, aimed at the holder's.
+    fn borrowed_checks(&self, holder: &Holder) -> Vec<CheckDefinition> {
+        if holder.description.iter().flat_map(|it| &it.checks).any(is_run_by_agent) {
+            return Vec::new();
+        }
+        let (defined_port, checks) = match &self.facts.definition {
+            Some(_) if self.is_at_defined_port(holder) => return Vec::new(),
+            Some(defined) => {
+                (defined.port, self.defined.iter().map(|check| Arc::clone(&check.definition)).collect())
+            }
+            None => self.namesake_of(holder).unwrap_or_default(),
+        };
+        let port = self.facts.place_of(holder).1;
+        let aimed = |check: &Arc<CheckDefinition>| {
+            let CheckKind::ActiveCheck(active) = &check.kind else { return None };
+            if port == 0 || active.target.port() != Some(defined_port) {
+                return None;
+            }
+            let active = ActiveCheck { target: active.target.at_port(port)?, ..ActiveCheck::clone(active) };
+            let id = &check.id;
+            Some(CheckDefinition {
+                id: CheckId::new(format!("{id}@{port}")).unwrap_or_else(|_| id.clone()),
+                kind: CheckKind::ActiveCheck(Arc::new(active)),
+                initial_status: None,
+                ..CheckDefinition::clone(check)
+            })
+        };
+        checks.iter().filter_map(aimed).collect()
+    }
+
+    /// The port and the checks of the definition that has the service's name as its ID, so that the holder got another.
+    fn namesake_of(&self, holder: &Holder) -> Option<(Port, Vec<Arc<CheckDefinition>>)> {
+        let service = &holder.description.as_ref().filter(|_| holder.traits.has_chosen_id)?.service;
+        let (id, record) =
+            self.state.services.get_key_value(service.name.as_str()).filter(|(id, _)| *id != self.id)?;
+        let (defined, checks): (_, Vec<_>) = match self.state.fact_table().get(id.as_str()) {
+            None => {
+                (record, self.state.checks.of(Some(id)).map(|check| Arc::clone(&check.definition)).collect())
+            }
+            Some(facts) => {
+                let in_use = own_checks(self.state, id, facts).map(|check| &check.definition);
+                let set_aside = facts.set_aside.iter().map(|check| &check.definition);
+                (facts.definition.as_ref()?, in_use.chain(set_aside).cloned().collect())
+            }
+        };
+        (defined.name == service.name && defined.address == service.address).then_some((defined.port, checks))
     }
 
     fn is_at_defined_port(&self, holder: &Holder) -> bool {
@@ -228,7 +285,10 @@ impl<'a> Derivation<'a> {
         }
         // Until a holder is ready, another server may respond at its port. A result from that time would mislead.
         if holder.is_live() && holder.phase != HolderPhase::Starting {
-            for source in holder.description.iter().flat_map(|description| &description.checks) {
+            let borrowed = self.borrowed_checks(holder);
+            for source in
+                holder.description.iter().flat_map(|description| &description.checks).chain(&borrowed)
+            {
                 let check = relabelled(source, id);
                 self.put_derived(source, CheckDefinition { id: self.free_id(check.id.as_str()), ..check });
             }
@@ -236,7 +296,7 @@ impl<'a> Derivation<'a> {
         let is_in_reserve = |it: &&Holder| it.number != holder.number && it.phase == HolderPhase::Ready;
         for other in facts.holders.iter().filter(is_in_reserve) {
             let owner = format!("{RESERVE_PREFIX}{}", other.number);
-            let sources: Vec<CheckDefinition> = self.deciding_checks(other).cloned().collect();
+            let sources: Vec<CheckDefinition> = self.deciding_checks(other);
             for (index, source) in sources.iter().enumerate() {
                 let is_running = self.derived.iter().any(|it| it.source.as_deref() == Some(source))
                     || (has_defined_checks && self.defined.iter().any(|it| *it.definition == *source));

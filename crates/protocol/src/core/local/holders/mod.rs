@@ -189,6 +189,7 @@ fn take_claim(state: &mut LocalState, claim: &HolderClaim, now: Instant) -> Resu
     holder.phase = holder.phase.max(claim.phase);
     holder.owns_port |= claim.owns_port;
     holder.traits.has_foreign_port |= claim.has_foreign_port;
+    holder.traits.serves_udp = claim.serves_udp;
     holder.status = claim.status;
     holder.note = Arc::from(truncate_output(&claim.note));
     holder.note_heartbeat(now);
@@ -257,6 +258,7 @@ fn admit(
         reports_start: claim.phase == HolderPhase::Starting || claim.chooses_id,
         pid: claim.pid,
         has_foreign_port: false,
+        serves_udp: false,
     };
     let mut holder = new_holder(claim.number, order, &claim.service, ttl, traits);
     if is_attached {

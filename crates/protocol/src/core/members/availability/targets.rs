@@ -48,7 +48,7 @@ impl CheckTargets {
             {
                 targets.handshake_only.insert(port);
             }
-            if service.id_excludes_tcp() || targets.watched.len() >= WATCHED_MAX {
+            if service.excludes_tcp() || targets.watched.len() >= WATCHED_MAX {
                 targets.has_unwatched = true;
             } else {
                 targets.watched.insert(port);
