@@ -20,7 +20,7 @@ pub(crate) mod warnings;
 
 pub(crate) use check::{check_registration, check_update};
 pub(crate) use invalid::{Invalid, InvalidKind};
-pub(crate) use service::{make_ids_unique, service_registration};
+pub(crate) use service::{make_ids_unique, repeated_registration, service_registration};
 
 use json::{DecodeError, Json};
 

@@ -158,6 +158,13 @@ impl RawService {
 
 /// Parses the body of `agent/service/register`.
 pub(crate) fn service_registration(body: &[u8]) -> Result<ServiceDefinition, Invalid> {
+    let definition = repeated_registration(body)?;
+    check_options(&definition.service.meta).map_err(|why| Invalid::new(format!("Invalid {why}")))?;
+    Ok(definition)
+}
+
+/// Like [`service_registration`], but ignores invalid options, so that an upgrade withdraws no running holder.
+pub(crate) fn repeated_registration(body: &[u8]) -> Result<ServiceDefinition, Invalid> {
     let raw = RawService::read(&parse(body)?).map_err(decode_failed)?;
     raw.check.iter().chain(&raw.checks).try_for_each(RawCheck::refuse_nanoseconds)?;
     let wants_mesh = raw.wants_mesh;
@@ -166,11 +173,7 @@ pub(crate) fn service_registration(body: &[u8]) -> Result<ServiceDefinition, Inv
         let service = definition.service.name.as_str();
         tracing::warn!(%service, "Connect is not supported: the service is registered without it");
     }
-    definition
-        .service
-        .check_texts()
-        .and_then(|()| check_options(&definition.service.meta))
-        .map_err(|e| Invalid::new(format!("Invalid {e}")))?;
+    definition.service.check_texts().map_err(|e| Invalid::new(format!("Invalid {e}")))?;
     definition.checks.iter().try_for_each(check_address)?;
     Ok(definition)
 }

@@ -120,7 +120,7 @@ pub(crate) const fn reported_buffer(bytes: u64) -> u64 {
 /// A UDP socket in the kernel's table (proc_net_udp).
 #[derive(Debug, PartialEq, Eq)]
 struct UdpSocketEntry {
-    port: u16,
+    address: std::net::SocketAddr,
     inode: u64,
     drops: u64,
 }
@@ -151,7 +151,7 @@ fn parse_udp_sockets(table: &str) -> Vec<UdpSocketEntry> {
     let parse = |line: &str| {
         let columns: Vec<&str> = line.split_whitespace().collect();
         Some(UdpSocketEntry {
-            port: u16::from_str_radix(columns.get(1)?.rsplit_once(':')?.1, 16).ok()?,
+            address: super::listeners::parse_address(columns.get(1)?)?,
             inode: columns.get(9)?.parse().ok()?,
             drops: columns.get(12)?.parse().ok()?,
         })
@@ -166,13 +166,29 @@ pub(crate) fn dropped_datagrams(inode: u64) -> Option<u64> {
 
 /// Whether a program on this host receives datagrams at the port.
 pub(crate) fn has_udp_socket(port: u16) -> bool {
-    !udp_sockets(|socket| socket.port == port).is_empty()
+    !udp_sockets(|socket| socket.address.port() == port).is_empty()
+}
+
+/// Whether a program receives the datagrams for this address of the host.
+pub(crate) fn has_udp_socket_at(address: std::net::SocketAddr) -> bool {
+    let receives = |bound: std::net::SocketAddr| {
+        bound.port() == address.port() && (bound.ip().is_unspecified() || bound.ip() == address.ip())
+    };
+    !udp_sockets(|socket| receives(socket.address)).is_empty()
+}
+
+/// Whether a firewall rule may forward other hosts' connections to loopback.
+pub(crate) fn routes_to_loopback() -> bool {
+    let interfaces = std::fs::read_dir("/proc/sys/net/ipv4/conf").into_iter().flatten().flatten();
+    interfaces
+        .map(|interface| std::fs::read(interface.path().join("route_localnet")))
+        .any(|value| value.is_ok_and(|value| value == b"1\n"))
 }
 
 /// The inodes of the UDP sockets at a port, or at all.
 #[cfg(feature = "agent")]
 pub(crate) fn udp_inodes(port: Option<u16>) -> Vec<u64> {
-    let sockets = udp_sockets(|socket| port.is_none_or(|port| socket.port == port));
+    let sockets = udp_sockets(|socket| port.is_none_or(|port| socket.address.port() == port));
     sockets.iter().map(|socket| socket.inode).collect()
 }
 
@@ -212,7 +228,7 @@ fn holds_any(processes: impl FnOnce() -> Vec<Pid>, inodes: &[u64]) -> bool {
 
 /// Describes the process that uses a UDP port.
 pub(crate) fn udp_port_holder(port: u16) -> String {
-    let sockets = udp_sockets(|socket| socket.port == port);
+    let sockets = udp_sockets(|socket| socket.address.port() == port);
     let links: Vec<String> = sockets.iter().map(|socket| format!("socket:[{}]", socket.inode)).collect();
     owner_of(&links).map_or_else(|| "an unidentified process".to_owned(), describe_process)
 }
@@ -460,8 +476,9 @@ mod tests {
                      71: 00000000000000000000000001000000:14E9 00000000000000000000000000000000:0000 07 \
                      00000000:00000000 00:00000000 00000000     0        0 4712 2 0000000000000000 0\n   2: x\n";
         let found = parse_udp_sockets(table);
-        let entry = |port, inode, drops| UdpSocketEntry { port, inode, drops };
-        assert_eq!(found, [entry(0x1f0a, 4_711, 12), entry(5_353, 4_712, 0)]);
+        let entry =
+            |address: &str, inode, drops| UdpSocketEntry { address: address.parse().unwrap(), inode, drops };
+        assert_eq!(found, [entry("127.0.0.1:7946", 4_711, 12), entry("[::1]:5353", 4_712, 0)]);
         assert!(parse_udp_sockets("").is_empty());
     }
 

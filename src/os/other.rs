@@ -58,6 +58,14 @@ pub(crate) const fn dropped_datagrams(_inode: u64) -> Option<u64> {
     None
 }
 
+pub(crate) fn has_udp_socket_at(address: std::net::SocketAddr) -> bool {
+    has_udp_socket(address.port())
+}
+
+pub(crate) const fn routes_to_loopback() -> bool {
+    false
+}
+
 /// Whether a program on this host receives datagrams at the port. Takes the port for a moment if it is free.
 pub(crate) fn has_udp_socket(port: u16) -> bool {
     let is_taken =

@@ -85,6 +85,11 @@ fn invalid_option_is_refused_but_stops_no_agent() {
         let response = agent.put(REGISTER, &json!({"Name": "web", "Meta": {key: value}}).to_string());
         assert!(response.status == 400 && response.body.contains(key), "{response:?}");
     }
+
+    let receipt =
+        agent.put("/v1/shoal/holders/1", r#"{"Service": {"Name": "old"}}"#).json()["Receipt"].clone();
+    let running = json!({"Service": {"Name": "old", "Meta": {"shoal_priority": "1"}}, "Receipt": receipt});
+    assert_eq!(agent.put("/v1/shoal/holders/1", &running.to_string()).status, 200);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::api::call::exchange::refused;
 use crate::api::call::reply::{Failure, HandlerResult, done, json, with_warning};
 use crate::api::consul::local_writes::not_saved;
 use crate::api::consul::relay::copy_of;
-use crate::definition::service_registration;
+use crate::definition::{repeated_registration, service_registration};
 use crate::history::{ChangeTarget, PendingChange};
 use crate::model::{
     CheckDefinition, CheckKind, CheckStatus, ClaimResponse, Holder, HolderClaim, HolderCommand, HolderError,
@@ -230,9 +230,10 @@ fn parse(number: u64, body: &[u8], local: &LocalState, unix_us: u64) -> Result<H
             "Invalid Status {status:?}: expected passing, warning or critical"
         )));
     };
+    let define = if body.receipt.is_some() { repeated_registration } else { service_registration };
     let mut claim = HolderClaim {
         number,
-        service: service_registration(body.service.to_string().as_bytes())?,
+        service: define(body.service.to_string().as_bytes())?,
         chooses_id: body.choose_id,
         has_default_id: body.default_id,
         serves_udp: body.udp,

@@ -12,7 +12,7 @@ use crate::node::links;
 use crate::node::net::address::JoinAddress;
 use crate::node::port_checks::{self, PortsFound};
 use crate::node::user_events::{Evaluated, PendingEventStep, PendingEvents, evaluate};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -117,12 +117,17 @@ impl BackgroundJobs {
     }
 
     /// Finds out whether the `addresses` of a local instance refuse connections. Returns false if no slot is free.
-    pub(super) fn confirm_refusal(&self, id: &InstanceId, address: &AdvertisedAddress) -> bool {
+    pub(super) fn confirm_refusal(
+        &self,
+        id: &InstanceId,
+        address: &AdvertisedAddress,
+        elsewhere: Option<IpAddr>,
+    ) -> bool {
         let Some(slot) = port_checks::take_slot(&self.port_slots) else { return false };
         let (id, address) = (id.clone(), address.clone());
         self.spawn(async move {
             let _slot = slot;
-            let result = tokio::time::timeout(REFUSAL_WAIT, address.try_to_connect()).await;
+            let result = tokio::time::timeout(REFUSAL_WAIT, address.try_to_connect(elsewhere)).await;
             JobResult::Connected(id, address, result.unwrap_or(ConnectionResult::Unknown))
         });
         true

@@ -17,7 +17,7 @@ use crate::node::host::HostNetwork;
 use crate::node::persist::{CacheFile, WatchedListeners};
 use crate::os::listeners::{ListeningSocket, TcpListeners};
 use crate::os::{self, connect::connect_unseen};
-use crate::view::{View, ViewReader};
+use crate::view::{Node, View, ViewReader};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
@@ -69,15 +69,18 @@ impl AdvertisedAddress {
         ip.is_unspecified() || (ip.is_loopback() && !is_loopback(&self.host))
     }
 
-    pub(super) async fn try_to_connect(&self) -> ConnectionResult {
+    pub(super) async fn try_to_connect(&self, elsewhere: Option<IpAddr>) -> ConnectionResult {
         let Ok(addresses) = crate::edge::resolve(&self.host, self.port).await else {
             return ConnectionResult::Unknown;
         };
-        // The address may have moved to another host, or the instance may be the UDP server at this port.
         let interfaces: BTreeSet<_> = HostNetwork::read().addresses().collect();
         let is_local =
             |address: &SocketAddr| address.ip().is_loopback() || interfaces.contains(&address.ip());
-        if !addresses.iter().all(is_local) || os::has_udp_socket(self.port) {
+        // Callers may reach another host, a UDP server, or a firewall rule that does not apply to local connections.
+        if !addresses.iter().all(is_local)
+            || addresses.iter().copied().any(os::has_udp_socket_at)
+            || (elsewhere.is_some_and(|ip| ip.is_ipv4() && ip.is_loopback()) && os::routes_to_loopback())
+        {
             return ConnectionResult::Accepted;
         }
         let mut result = ConnectionResult::Unknown;
@@ -200,12 +203,13 @@ impl ListenerWatch {
             has_new_registrations: true,
         };
         watch.follow_registrations(agent, now);
+        let node = agent.identity().addr.ip();
         for (id, port, was_withdrawn) in saved.0 {
             if let Some(instance) =
                 watch.instances.get_mut(id.as_str()).filter(|instance| instance.port() == port)
             {
-                // A name may be another host's.
-                let is_withdrawn = was_withdrawn || (has_rebooted && instance.address.ip.is_some());
+                let is_own = instance.address.ip.is_some_and(|ip| ip == node || ip.is_loopback());
+                let is_withdrawn = was_withdrawn || (has_rebooted && is_own);
                 instance.state = ListenerState::Missing(MissingListener {
                     since: now,
                     confirm_at: Some(now),
@@ -250,7 +254,9 @@ impl ListenerWatch {
             if now.since(missing.since) < RESTART_TIME {
                 pause = READ_EVERY_DURING_RESTART;
             }
-            if missing.confirm_at.is_some_and(|at| at <= now) && jobs.confirm_refusal(id, &instance.address) {
+            if missing.confirm_at.is_some_and(|at| at <= now)
+                && jobs.confirm_refusal(id, &instance.address, missing.elsewhere)
+            {
                 missing.confirm_at = None;
             }
         }
@@ -309,25 +315,26 @@ impl ListenerWatch {
         let is_missing = |id: &str| {
             self.instances.get(id).is_some_and(|instance| matches!(instance.state, ListenerState::Missing(_)))
         };
+        let is_here = |node: &Node| node.key == agent.identity().name.key();
         !view.instances_of(own.name()).any(|(node, other)| {
             other.record.priority() <= own.priority()
                 && node.instance_health(other) <= Health::Warning
                 && !node.is_silent_for(other)
-                && !(node.key == agent.identity().name.key() && is_missing(other.record.id()))
+                && if is_here(node) {
+                    !is_missing(other.record.id())
+                } else {
+                    !is_loopback(other.record.read().address) || node.record.addr.ip().is_loopback()
+                }
         })
     }
 
     fn follow_registrations(&mut self, agent: &mut Agent, now: Instant) {
         let (local, node) = (agent.local().clone(), agent.identity().addr.ip());
-        let interfaces =
-            std::cell::LazyCell::new(|| HostNetwork::read().addresses().collect::<BTreeSet<_>>());
         let mut earlier = std::mem::take(&mut self.instances);
         for service in local.services.values().filter(|service| can_be_watched(service, &local)) {
-            let ip = match service.address.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
-                Ok(ip) if ip == node || ip.is_loopback() || interfaces.contains(&ip) => Some(ip),
-                Ok(_) => continue,
-                Err(_) => service.address.is_empty().then_some(node),
-            };
+            // An address of another host is watched too, because it may float to this one.
+            let ip = service.address.parse::<IpAddr>().ok().map(|ip| ip.to_canonical());
+            let ip = if service.address.is_empty() { Some(node) } else { ip };
             let host = ip.map_or_else(|| service.address.clone(), |ip| ip.to_string());
             let address = AdvertisedAddress { host, ip, port: service.port };
             let is_same = earlier.get(&service.id).is_some_and(|known| known.address == address);

@@ -51,7 +51,8 @@ def test_server_that_listens_only_on_loopback_is_critical_unless_its_port_is_for
     programs.debian("nft:nftables")
     with listen(hosts[0], "127.0.0.1"), listen(hosts[1], "127.0.0.1"):
         rule = f"ip daddr {hosts[1].address} tcp dport {PORT} dnat to 127.0.0.1"
-        hosts[1].run("nft", f"table ip nat {{ chain output {{ type nat hook output priority -100; {rule}; }}; }}")
+        hosts[1].run("nft", f"table ip nat {{ chain in {{ type nat hook prerouting priority -100; {rule}; }}; }}")
+        hosts[1].run("sh", "-c", "echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet")
         for agent in agents[:2]:
             agent.cli("register", "web", str(PORT))
 
