@@ -17,7 +17,11 @@ UDP_SERVER = f"import socket; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(
 @pytest.fixture
 def hosts(sandbox):
     network = Network(sandbox)
-    return [network.host(f"host-{n}", n) for n in (1, 2, 3)]
+    made = [network.host(f"host-{n}", n) for n in (1, 2, 3)]
+    names = sandbox.home / "hosts"
+    names.write_text("".join(f"{host.address} {host.name}\n" for host in made))
+    sandbox.run("mount", "--bind", names, "/etc/hosts")
+    return made
 
 
 @pytest.fixture
@@ -62,10 +66,7 @@ def test_server_that_listens_only_on_loopback_is_critical_unless_its_port_is_for
         assert "only on 127.0.0.1" in agents[2].cli("checks", "web")
 
 
-def test_own_host_name_is_watched_but_another_hosts_is_not(sandbox, hosts, agents):
-    names = sandbox.home / "hosts"
-    names.write_text("".join(f"{host.address} {host.name}\n" for host in hosts))
-    sandbox.run("mount", "--bind", names, "/etc/hosts")
+def test_own_host_name_is_watched_but_another_hosts_is_not(hosts, agents):
     with listen(hosts[0]):
         for host in hosts[1::-1]:
             agents[0].cli("register", "web", f"{host.name}:{PORT}", f"--id={host.name}")
