@@ -42,6 +42,7 @@ finding_names! {
     Isolated = "isolated", ThisHost;
     SendsRefused = "sends_refused", ThisHost;
     PacketLoss = "packet_loss", Subjects;
+    ClosedToNewHosts = "closed_to_new_hosts", Elsewhere;
     Segments = "segments", ThisHost;
     LinkBrokenThere = "link_broken_there", Elsewhere;
     LinkBrokenBack = "link_broken_back", ThisHost;

@@ -16,6 +16,8 @@ pub struct NetworkFacts {
     pub late_timers_percent: u32,
     /// Those on any host that are in trouble.
     pub registrars: Vec<RegistrarFacts>,
+    /// For each join address that does not answer, the address of this host that the routing table selects for it.
+    pub join_sources: std::collections::BTreeMap<String, String>,
 }
 
 /// A `shoal pods` or `shoal containers` whose instances may be outdated.
@@ -44,6 +46,8 @@ pub struct PathSample {
     pub large_sent: u32,
     /// Those that were answered.
     pub large_answered: u32,
+    /// Whether a datagram from a new port has arrived, if that was tested.
+    pub newcomer_arrived: Option<bool>,
 }
 
 /// An address to which the kernel refused the last send.

@@ -52,6 +52,18 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                      of the new cluster. Then restart the agent"
                 )),
         );
+    } else if let Some((to, source)) =
+        silent.iter().find_map(|join| other_route(facts, join)).filter(|_| is_alone)
+    {
+        report.add(
+            DoctorFinding::new(FindingName::JoinUnanswered, severity, names(&silent, |join| join.name.clone()))
+                .seen(by_reason(&silent))
+                .means(format!(
+                    "{means}; it uses {}, but this host reaches {to} from {source}, so the other side probably cannot answer",
+                    e.advertised
+                ))
+                .remedy(format!("set `bind` to {source} or to the name of its interface, and restart the agent")),
+        );
     } else if !silent.is_empty() {
         report.add(
             DoctorFinding::new(FindingName::JoinUnanswered, severity, names(&silent, |join| join.name.clone()))
@@ -164,6 +176,15 @@ fn reach_remedy(join: &JoinFacts, bound: &str) -> String {
          why; otherwise allow incoming UDP there and on this host, at {bound} (`nft list ruleset`), or see \
          docs/segments.md if the two are separated on purpose"
     )
+}
+
+/// The join address and this host's address on the way there, if the agent has chosen another of the host's networks.
+fn other_route<'a>(facts: &'a Facts, join: &'a JoinFacts) -> Option<(&'a String, &'a String)> {
+    let (to, source) = facts.examination.network.join_sources.get_key_value(join.address.as_ref()?)?;
+    let bound = facts.examination.bound.parse::<SocketAddr>().ok()?.ip();
+    let is_other =
+        !bound.is_unspecified() && !bound.is_loopback() && !is_loopback(to) && bound.to_string() != *source;
+    is_other.then_some((to, source))
 }
 
 /// Whether the agent is bound to loopback and the join address is on another host.

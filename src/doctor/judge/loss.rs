@@ -106,6 +106,19 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 .remedy("look for errors and drops with `ip -s link` on those hosts, and check cables, switch ports and saturated links"),
         );
     }
+    let is_closed = |sample: &&PathSample| {
+        sample.newcomer_arrived == Some(false)
+            && (sample.small_sent, sample.large_sent) == (sample.small_answered, sample.large_answered)
+    };
+    let closed: Vec<&PathSample> = facts.examination.network.samples.iter().filter(is_closed).collect();
+    if !closed.is_empty() {
+        report.add(
+            DoctorFinding::new(FindingName::ClosedToNewHosts, Severity::Warning, super::listed(closed.iter().map(|sample| &sample.node)))
+                .seen("datagrams from this agent's gossip port arrive there, but those from a new port do not")
+                .means("a stateful firewall probably passes only the peers that those hosts have contacted, so no new host could join")
+                .remedy("allow incoming UDP to the gossip port there from any source port, as with `firewall-cmd --add-port=7946/udp`"),
+        );
+    }
     if all.sent > 0 {
         report.pass_since(
             before,
@@ -132,6 +145,7 @@ mod tests {
         let node = link.node.clone();
         facts.examination.network.samples.push(PathSample {
             node,
+            newcomer_arrived: None,
             small_sent: sent,
             small_answered,
             large_sent: sent,

@@ -14,6 +14,7 @@ use crate::node::reporting::host_diagnostics::{self, SystemQuery, millis};
 use crate::request::{Reply, RequestError};
 use crate::wire::record;
 use std::collections::VecDeque;
+use std::net::{IpAddr, UdpSocket};
 use tokio::runtime::Handle;
 
 /// Callers that can be queued. A diagnostic takes two seconds.
@@ -37,6 +38,10 @@ struct DiagnosticCaller {
 pub(super) struct DiagnosticQueue {
     waiting: VecDeque<DiagnosticCaller>,
     is_running: bool,
+    /// It stays open during the diagnostic, because an agent without a key accepts datagrams only from an open socket.
+    newcomer: Option<UdpSocket>,
+    /// The IP address of the gossip socket, if that is a real one.
+    bound: Option<IpAddr>,
     /// The cluster of the last run, if this run has left it.
     moved_from: Option<String>,
     /// The former datagrams that this run began to accept, in words.
@@ -49,11 +54,23 @@ pub(super) struct DiagnosticQueue {
 impl DiagnosticQueue {
     pub(super) fn new(moved_from: Option<String>, plan: Option<&TransitionPlan>, runtime: Handle) -> Self {
         let former = plan.map(|plan| format!("{} until {}", plan.describe(), plan.until));
-        Self { waiting: VecDeque::new(), is_running: false, moved_from, former, runtime }
+        Self {
+            waiting: VecDeque::new(),
+            is_running: false,
+            newcomer: None,
+            bound: None,
+            moved_from,
+            former,
+            runtime,
+        }
     }
 
     pub(super) const fn is_running(&self) -> bool {
         self.is_running
+    }
+
+    pub(super) const fn set_bound(&mut self, bound: Option<IpAddr>) {
+        self.bound = bound;
     }
 
     pub(super) fn request(
@@ -80,6 +97,13 @@ impl DiagnosticQueue {
             if nodes.is_empty() { sample(agent, now) } else { nodes.iter().map(NodeName::key).collect() };
         agent.set_wall_clock(clock::unix_millis(), now);
         self.is_running = agent.examine(&keys, now);
+        self.newcomer = self.bound.and_then(|ip| UdpSocket::bind((ip, 0)).ok());
+        if let Some(socket) = &self.newcomer {
+            // A question that is not sent counts as lost, as it would be for a new host behind this firewall.
+            for question in agent.newcomer_questions(now) {
+                socket.send_to(&question.bytes, question.to).ok();
+            }
+        }
         if !self.is_running
             && let Some(caller) = self.waiting.pop_front()
         {
@@ -97,7 +121,7 @@ impl DiagnosticQueue {
         requesters: &mut Requesters,
         now: Instant,
     ) {
-        self.is_running = false;
+        (self.is_running, self.newcomer) = (false, None);
         if let Some(caller) = self.waiting.pop_front() {
             self.runtime.spawn(task::inherit(async move {
                 let found = host_diagnostics::with_system(query, found).await;
@@ -192,7 +216,14 @@ fn link_facts(link: &Link, agent: &Agent) -> LinkFacts {
 pub(super) fn path_samples(links: &[Link], agent: &Agent) -> Vec<PathSample> {
     let samples = links.iter().zip(agent.link_samples()).map(|(link, sample)| {
         let ([small_sent, large_sent], [small_answered, large_answered]) = (sample.sent, sample.answered);
-        PathSample { node: name_of(link.key, agent), small_sent, small_answered, large_sent, large_answered }
+        PathSample {
+            node: name_of(link.key, agent),
+            small_sent,
+            small_answered,
+            large_sent,
+            large_answered,
+            newcomer_arrived: sample.newcomer_arrived,
+        }
     });
     samples.collect()
 }

@@ -380,6 +380,7 @@ impl Driver {
             late_timers_percent: reporter.late_timers_percent(),
             // The API reads them from the view.
             registrars: Vec::new(),
+            ..NetworkFacts::default()
         };
         let found = Examination {
             bound: bound.map_or_else(String::new, |addr| addr.to_string()),

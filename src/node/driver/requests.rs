@@ -58,7 +58,11 @@ impl Driver {
                 }
                 requesters.respond(reply, result);
             }
-            Request::Examine(nodes, reply) => self.diagnostics.request(nodes, reply, agent, requesters, now),
+            Request::Examine(nodes, reply) => {
+                self.diagnostics
+                    .set_bound(self.gateway.inode().and(self.gateway.addr()).map(|addr| addr.ip()));
+                self.diagnostics.request(nodes, reply, agent, requesters, now);
+            }
             Request::ReadCluster(cluster, part, reply) => {
                 self.gateway.read_cluster(cluster, part, reply, now)
             }

@@ -8,6 +8,7 @@ use crate::os;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::unistd::{AccessFlags, access};
 use rustix::fs::statvfs;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -101,10 +102,24 @@ fn read_system(wanted: &SystemQuery, found: &mut Examination) {
     socket.buffer_wanted = udp::BUFFER_BYTES as u64;
     socket.receive_buffer_max = os::receive_buffer_max();
     socket.drops = wanted.inode.and_then(os::dropped_datagrams);
+    if wanted.inode.is_some() {
+        let addresses = found.joins.iter().filter_map(|join| join.address.clone());
+        found.network.join_sources = addresses
+            .filter_map(|to| Some((to.clone(), source_for(to.parse().ok()?)?.to_string())))
+            .collect();
+    }
     if let Some(path) = &wanted.data_dir {
         let DiskFacts { writes_failed, keys_unsaved, .. } = found.disk.take().unwrap_or_default();
         found.disk = Some(DiskFacts { writes_failed, keys_unsaved, ..disk(path) });
     }
+}
+
+/// Connecting a UDP socket sends nothing, but selects its address.
+fn source_for(to: SocketAddr) -> Option<IpAddr> {
+    let any = if to.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(to).ok()?;
+    Some(socket.local_addr().ok()?.ip())
 }
 
 fn disk(path: &Path) -> DiskFacts {

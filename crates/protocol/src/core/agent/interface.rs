@@ -299,6 +299,15 @@ impl Agent {
         self.link_tests.examine(members, self.members.peers(), self.cx.at(now))
     }
 
+    /// Returns datagrams to send from a new port, right after [`Self::examine`]. They show whether a new host could reach the members.
+    pub fn newcomer_questions(&mut self, now: Instant) -> Vec<crate::core::Outgoing> {
+        let mut questions = self.link_tests.newcomer_questions(self.cx.at(now));
+        for question in &mut questions {
+            self.with_keys(|keys, _, cluster, _| keys.seal(question.to, &mut question.bytes, cluster));
+        }
+        questions
+    }
+
     /// Senders whose datagrams are dropped, and why. Source addresses can be forged.
     pub fn unknown_senders(&self) -> impl Iterator<Item = &UnknownSender> {
         self.transport.unknown_senders()

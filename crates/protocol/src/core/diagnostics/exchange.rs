@@ -1,6 +1,6 @@
 //! The datagrams of diagnostics: this agent's questions, and its answers to those of others.
 
-use super::{DiagnosticStep, LinkTests};
+use super::{DiagnosticStep, LinkTests, NEWCOMER, NEWCOMER_SUBJECTS};
 use crate::core::Outgoing;
 use crate::core::context::Cx;
 use crate::core::deadline::AgentTimer;
@@ -28,6 +28,34 @@ impl LinkTests {
         begins
     }
 
+    /// Returns unsealed questions of the running diagnostic, which must be sent at once and from a new port.
+    pub(crate) fn newcomer_questions(&mut self, cx: &mut Cx) -> Vec<Outgoing> {
+        let Some(running) = &mut self.running else { return Vec::new() };
+        // A sample ends with its live members.
+        let subjects = running.links.iter().rev().take(NEWCOMER_SUBJECTS);
+        running.asked_as_newcomer = subjects.map(|link| (link.key, link.addr)).collect();
+        let mut questions = Vec::new();
+        for (to, addr) in &running.asked_as_newcomer {
+            for number in [0, 1].map(|copy| running.number | NEWCOMER | copy) {
+                let exam = Exam::Question { number, from: cx.own.key(), to: *to };
+                questions.push(padded(*addr, exam, 0, SMALL_PADDING, cx));
+            }
+        }
+        questions
+    }
+
+    fn inquire_about_newcomer(&self, round: u32, cx: &mut Cx) {
+        let Some(running) = self.running.as_ref().filter(|running| round + 1 == running.first_rounds())
+        else {
+            return;
+        };
+        for (to, addr) in &running.asked_as_newcomer {
+            let exam =
+                Exam::Inquiry { number: running.number | NEWCOMER, asker: cx.own.key(), to: *to, about: *to };
+            cx.out.send(*addr, &[Frame::Exam(exam)]);
+        }
+    }
+
     pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, AgentTimer)> {
         self.next().filter(|_| cx.own.serves_host()).map(|at| (at, AgentTimer::Diagnostic))
     }
@@ -38,6 +66,7 @@ impl LinkTests {
         {
             match step {
                 DiagnosticStep::Ask(round) => {
+                    self.inquire_about_newcomer(round, cx);
                     for (to, addr, number, full) in self.questions(round, cx.now) {
                         let exam = Exam::Question { number, from: cx.own.key(), to };
                         let size = if full { cx.config.plain_bytes_max() } else { 0 };
@@ -138,8 +167,13 @@ impl LinkTests {
     }
 }
 
-/// Sends `exam`, padded to `size` bytes before it is sealed, with at least `least` bytes of padding.
 fn send_padded(to: SocketAddr, exam: Exam, size: usize, least: u16, cx: &mut Cx) {
+    let datagram = padded(to, exam, size, least, cx);
+    cx.out.datagrams.push(datagram);
+}
+
+/// `exam`, padded to `size` bytes before it is sealed, with at least `least` bytes of padding.
+fn padded(to: SocketAddr, exam: Exam, size: usize, least: u16, cx: &mut Cx) -> Outgoing {
     let mut datagram = cx.out.datagrams.build(cx.config.plain_bytes_max());
     datagram.push(&Frame::Exam(exam));
     let used = cx.config.plain_bytes_max() - datagram.room() - FRAME_OVERHEAD_BYTES;
@@ -148,5 +182,5 @@ fn send_padded(to: SocketAddr, exam: Exam, size: usize, least: u16, cx: &mut Cx)
     if fill > 0 {
         datagram.push(&Frame::Padding(fill));
     }
-    cx.out.datagrams.push(Outgoing { to, bytes: datagram.finish() });
+    Outgoing { to, bytes: datagram.finish() }
 }

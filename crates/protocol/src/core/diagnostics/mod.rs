@@ -6,6 +6,9 @@
 //! all members that answer get 42 more. If a member answers none of one size, the agent asks other members whether they
 //! arrived. If they did, the path back is broken, otherwise the path there. An answering agent remembers only the numbers
 //! of the last questions, and limits the rate of its answers.
+//!
+//! A stateful firewall passes the datagrams of members that a host already talks to. So the node also asks a few members from a new
+//! port, as a *newcomer*. A stateless firewall here would drop their answers, so it asks from its usual port what has arrived.
 
 mod exchange;
 
@@ -30,6 +33,10 @@ const LARGE: u32 = 4;
 /// The bits that distinguish the questions of one diagnostic. To the member that answers, each four rounds are a
 /// diagnostic of their own, and inquiries are about the first four.
 const OWN_BITS: u32 = 0b1_1111;
+/// The own bits of a newcomer's questions, which no round uses.
+const NEWCOMER: u32 = 0b1_1000;
+/// Members that get a newcomer's questions.
+const NEWCOMER_SUBJECTS: usize = 4;
 /// Rounds of questions.
 const ROUNDS: u32 = 10;
 /// Questions of each size in a later round that measures loss.
@@ -91,6 +98,8 @@ pub struct LinkSample {
     pub sent: [u32; 2],
     /// The answers to them, in the same order.
     pub answered: [u32; 2],
+    /// Whether a question from a new port has arrived. `None` if none was sent, or the member has not said.
+    pub newcomer_arrived: Option<bool>,
 }
 
 impl LinkSample {
@@ -108,6 +117,8 @@ struct RunningDiagnostic {
     links: Vec<Link>,
     /// Whether a member has answered only some of its questions.
     measures_loss: bool,
+    /// The members that have got a newcomer's questions.
+    asked_as_newcomer: Vec<(NodeKey, SocketAddr)>,
     /// When the questions of each round were sent.
     sent: [Option<Instant>; ROUNDS as usize],
 }
@@ -174,8 +185,15 @@ impl LinkTests {
         let links: Vec<Link> = subjects.iter().take(SUBJECTS_MAX).map(link).collect();
         self.samples = vec![LinkSample::default(); links.len()];
         let (number, sent) = (number & !OWN_BITS, [None; ROUNDS as usize]);
-        self.running =
-            Some(RunningDiagnostic { number, began: now, step: 0, links, measures_loss: false, sent });
+        self.running = Some(RunningDiagnostic {
+            number,
+            began: now,
+            step: 0,
+            links,
+            measures_loss: false,
+            asked_as_newcomer: Vec::new(),
+            sent,
+        });
         true
     }
 
@@ -288,6 +306,13 @@ impl LinkTests {
 
     /// Handles a report about the questions that arrived at a member. Returns whether it was expected.
     pub(crate) fn reported(&mut self, number: u32, about: NodeKey, arrived: u8) -> bool {
+        if let Some(running) = self.running.as_ref().filter(|running| running.number | NEWCOMER == number) {
+            let Some(position) = running.links.iter().position(|link| link.key == about) else {
+                return false;
+            };
+            self.samples[position].newcomer_arrived = Some(arrived != 0);
+            return true;
+        }
         let Some(running) = self.running.as_mut().filter(|r| r.number == number & !QUESTION_BITS) else {
             return false;
         };
