@@ -172,7 +172,7 @@ impl Loop {
         self.commit(next).map_err(|error| HolderRefusal::Rules(error.into()))?;
         let claim_response = match command {
             HolderCommand::Claim(claim) => holders::claim_response(&self.local, claim),
-            HolderCommand::Release(_) | HolderCommand::Crash(_) => None,
+            HolderCommand::Release(_) | HolderCommand::Crash(..) => None,
         };
         Ok(HolderResponse { claim_response, unsaved: None })
     }

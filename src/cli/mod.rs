@@ -23,6 +23,7 @@ mod checks;
 mod completions;
 mod consul;
 mod containers;
+mod dismiss;
 mod doctor;
 mod history;
 mod info;
@@ -127,8 +128,10 @@ pub enum Command {
     /// Print the manual page
     Man(completions::Man),
     /// Run a command, and keep it registered as a service until it exits
-    #[command(mut_arg("command", |command| command.required(true)), after_help = run::RUN_HELP)]
+    #[command(mut_args(run::for_run), after_help = run::RUN_HELP)]
     Run(Box<run::Heartbeat>),
+    /// Stop reporting a service's crashed instances, or a vanished service
+    Dismiss(dismiss::Dismiss),
     /// Wait until an instance on this host is healthy
     Wait(wait::Wait),
     /// Show the progress and deadline of a cluster rename or encryption change
@@ -275,6 +278,7 @@ async fn dispatch(
         Command::Completions(args) => completions::completions(&args, program, output).await,
         Command::Man(args) => completions::man(&args, program, output),
         Command::Run(args) => run::heartbeat(*args, output).await,
+        Command::Dismiss(args) => dismiss::dismiss(args, output).await,
         Command::Wait(args) => wait::wait(args, output).await,
         Command::Migration(args) => migration::migration(args, output).await,
         Command::Status(args) => status::status(args, output).await,

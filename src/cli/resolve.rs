@@ -6,7 +6,7 @@ use super::link::ClusterFlag;
 use super::services::{SelectionFlags, explain_no_match};
 use super::support::args::Common;
 use super::support::check_output;
-use super::support::routing_status::RoutingTable;
+use super::support::routing_status::{RoutingTable, format_share};
 use crate::callers::ANY_CLUSTER;
 use crate::client::{Check, Endpoint, Health, Instance, LookupPurpose, Query, RankedInstance};
 use crate::console::failure::CliFailure;
@@ -119,6 +119,16 @@ pub(super) async fn resolve(args: Resolve, output: &mut Output<'_>) -> Result<Ex
     }
     if !endpoints.is_empty() {
         if args.explain {
+            let group = Endpoint::groups(&found).into_iter().next().unwrap_or_default();
+            let total: u64 = group.iter().map(|endpoint| u64::from(endpoint.weight)).sum();
+            if group.iter().any(|endpoint| endpoint.weight != group[0].weight) {
+                for endpoint @ Endpoint { id, node, weight, .. } in &group {
+                    let share = format_share((*weight).into(), total);
+                    output.note(format_args!(
+                        "{endpoint} ({id} on {node}) has weight {weight}, a share of {share}"
+                    ));
+                }
+            }
             let all = client.health(&args.name, &Query::default()).await?;
             let left_out = found.iter().filter_map(|it| Some((&it.instance, why_left_out(it)?)));
             let places: BTreeSet<_> = found.iter().map(|it| place(&it.instance)).collect();

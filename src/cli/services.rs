@@ -44,7 +44,7 @@ impl SelectionFlags {
 #[command(
     after_help = "Without NAME, the HEALTH column shows what callers get; see docs/service-health.md.\n\
     With NAME, the RETURNED column shows whether lookups on this host return each instance,\n\
-    and NOTE explains any exclusion.\n\
+    SHARE is its part of this host's traffic, and NOTE explains any exclusion.\n\
     JSON fields without NAME: service, instances, passing, warning, critical, last_resort, tags,\n\
     health (healthy, degraded, standby, last_resort, conflict, unavailable or vanished), reason,\n\
     since_unix_ms.\n\
@@ -263,6 +263,7 @@ async fn instances(
                 row.tags.join(","),
             ],
             routing: row.routing,
+            share: routing.share_of(row.node, row.id),
             note: row.reason.as_deref().or(row.in_use_because).or(warning.as_deref()),
         });
         print_instances(&lines.collect::<Vec<_>>(), output)?;
@@ -270,6 +271,7 @@ async fn instances(
         if let Some(report) = healths.get(name).filter(|report| report.health != ServiceHealth::Healthy) {
             output.flush()?;
             output.note(service_health::sentence(report));
+            service_health::print_crashes(report, output);
         }
     }
     Ok(Exit::Done)

@@ -85,7 +85,10 @@ pub(crate) fn translate(
     dns::translate(&mut consul, host, &mut file)?;
     tags(&mut consul, &mut file)?;
     scripts_and_log(&mut consul, &mut file)?;
-    advice::write(consul.remaining(), &mut file);
+    advice::write(
+        consul.remaining().filter(|(key, _)| *key != "acl.enabled" || consul.is_set(key)),
+        &mut file,
+    );
     Ok(file)
 }
 

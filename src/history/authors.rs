@@ -92,7 +92,7 @@ impl ChangeTarget {
             HolderCommand::Claim(claim) => {
                 Some(Self::Holder(claim.service.service.name.as_str().to_lowercase()))
             }
-            HolderCommand::Release(number) | HolderCommand::Crash(number) => {
+            HolderCommand::Release(number) | HolderCommand::Crash(number, _) => {
                 held(*number).map(Self::Instance)
             }
         }

@@ -7,8 +7,8 @@ use super::state::InstanceState;
 use crate::client::{Endpoint, format_duration};
 use crate::model::{
     ActiveCheck, CheckDefinition, CheckKind, CheckTarget, CheckText, OnAgentFailure, PRIORITY_KEY,
-    PackedCheck, PackedService, ServiceLocality, ServiceRecord, named_ports, names_secret, tagged_urls,
-    without_keys, without_passwords,
+    PackedCheck, PackedService, REMOVAL_DELAY_FIELD, ServiceLocality, ServiceRecord, named_ports,
+    names_secret, tagged_urls, without_keys, without_passwords,
 };
 use crate::view::{ChangeKind, EventName, Observation, ReplacedRecord};
 use std::collections::{BTreeMap, BTreeSet};
@@ -114,9 +114,12 @@ impl RecordDifference {
             kind,
             interval,
             timeout,
-            extensions,
+            mut extensions,
         } = old.read();
-        let new = new.read();
+        let mut new = new.read();
+        // A check has this field only while it is critical.
+        extensions.remove(&REMOVAL_DELAY_FIELD);
+        new.extensions.remove(&REMOVAL_DELAY_FIELD);
         self.field("type", kind, new.kind);
         self.field("interval", interval, new.interval);
         self.field("timeout", timeout, new.timeout);

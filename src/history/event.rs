@@ -13,6 +13,8 @@ use std::time::Duration;
 const LAST_RESORT: &str = "last-resort";
 /// This node has a new generation within one run, as after a move to another cluster.
 pub(super) const REJOINED: &str = "rejoined";
+/// The reason of a deregistration after the process had failed.
+pub(super) const CRASHED: &str = "crashed";
 /// The instance is still registered, but may not use its protected name.
 pub(super) const HIDDEN: &str = "hidden";
 /// Open ports that an event lists.
@@ -259,6 +261,7 @@ impl HistoryEvent {
             EventName::InstanceFound => format!("was already registered{at}, {status}"),
             EventName::InstanceUpdated => format!("changed its registration{at}, {status}"),
             EventName::InstanceDeregistered if reason == HIDDEN => "was hidden by a [[protect]] rule".into(),
+            EventName::InstanceDeregistered if reason == CRASHED => "crashed, and was deregistered".into(),
             EventName::InstanceDeregistered => "deregistered".into(),
             EventName::InstanceWithdrawn => "left the catalog with its node".into(),
             EventName::InstanceHealth if status == "maintenance" => "is in maintenance".into(),

@@ -141,6 +141,9 @@ impl Narrator {
         {
             super::event::HIDDEN.clone_into(&mut event.reason);
         }
+        if observation.crash.is_some() {
+            super::event::CRASHED.clone_into(&mut event.reason);
+        }
         if event.service.is_empty() {
             event.affected = views.services_on(&event.node);
         }
@@ -157,6 +160,8 @@ impl Narrator {
         };
         if let Some(ChangeAuthor::WithReason(_, reason)) = author.map(|it| &**it) {
             event.prepend_detail(reason);
+        } else if let Some(cause) = observation.crash {
+            event.prepend_detail(&format!("its process {cause}"));
         }
         event.by = match author {
             Some(author) => self.describe(author),

@@ -25,6 +25,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         &[
             "edge",
             "model",
+            "wire",
             "view",
             "definition",
             "request",

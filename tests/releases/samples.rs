@@ -38,6 +38,7 @@ pub(crate) const FILES: &[&str] = &[
     "outages",
     "ignores-eof",
     "listeners",
+    "crashes",
 ];
 
 /// The subdirectory of a release with its [`outage_samples`].

@@ -315,8 +315,18 @@ impl Claimant {
     }
 
     /// Like [`Self::release_because`], for a process that has failed.
-    pub async fn release_after_crash(&self, reason: &str) -> Result<(), Error> {
-        let path = format!("{}?crashed=true&reason={}", self.path, super::calls::encode(reason));
+    pub async fn release_after_crash(
+        &self,
+        reason: &str,
+        exit: Option<std::process::ExitStatus>,
+    ) -> Result<(), Error> {
+        use std::os::unix::process::ExitStatusExt as _;
+        let cause = match exit.map(|exit| (exit.signal(), exit.code())) {
+            Some((Some(signal), _)) => format!("&signal={signal}"),
+            Some((None, Some(status))) => format!("&status={status}"),
+            Some((None, None)) | None => String::new(),
+        };
+        let path = format!("{}?crashed=true{cause}&reason={}", self.path, super::calls::encode(reason));
         self.exchange(Method::DELETE, &path, Bytes::new()).await.map(drop)
     }
 

@@ -287,7 +287,9 @@ impl RawConfig {
     /// Returns all remarks about the sources. `used` are files that the configuration itself names. They may
     /// be in a configuration directory without being definitions.
     pub(super) fn remarks(&self, used: &[&Path]) -> Vec<Remark> {
-        let unread = self.unread.iter().filter(|path| !used.contains(&path.as_path())).map(|path| {
+        let real = |path: &Path| std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+        let is_used = |path: &Path| used.iter().any(|used| real(used) == real(path));
+        let unread = self.unread.iter().filter(|path| !is_used(path)).map(|path| {
             let expected = "expected a name that ends in .toml, .json or .hcl";
             Remark::new(format!("{} is not read: {expected}", path.display()), false)
         });

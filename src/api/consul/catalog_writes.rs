@@ -73,8 +73,8 @@ fn decode_failed(why: impl std::fmt::Display) -> Failure {
     Failure::bad(format!("Request decode failed: {why}"))
 }
 
-fn other_node(what: &str) -> Failure {
-    let text = format!("{what} for other nodes is not supported: register through the agent on that node");
+fn other_node(what: &str, remedy: &str) -> Failure {
+    let text = format!("{what} for other nodes is not supported: {remedy}");
     Failure::new(StatusCode::NOT_IMPLEMENTED, text)
 }
 
@@ -230,7 +230,7 @@ pub(crate) async fn register(mut call: Call) -> HandlerResult {
         return Err(Failure::internal("No path to datacenter"));
     }
     if !is_own(&call, &node) {
-        return Err(other_node("catalog/register"));
+        return Err(other_node("catalog/register", "register through the agent on that node"));
     }
     // Parse the complete request before changing anything.
     let mut commands = Vec::new();
@@ -291,7 +291,10 @@ pub(crate) async fn deregister(mut call: Call) -> HandlerResult {
         return Err(Failure::internal("No path to datacenter"));
     }
     if !is_own(&call, &node) {
-        return Err(other_node("catalog/deregister"));
+        return Err(other_node(
+            "catalog/deregister",
+            "deregister through the agent on that node, or run `shoal force-leave NODE` if it is dead",
+        ));
     }
     let command = match (service.as_str(), check.as_str()) {
         ("", "") => {

@@ -160,6 +160,7 @@ pub(crate) static ROUTES: &[ApiRoute] = routes! {
     "/v1/shoal/callers/template"        PUT            Read       Nothing  Own       Nothing   Local  |call| callers::keep_template_current(call).await;
     "/v1/shoal/stop"                    PUT            Steer      Nothing  Own       Nothing   Local  |call| agent::stop(call).await;
     "/v1/shoal/stop-waiting"            PUT            Steer      Nothing  Own       Nothing   Local  |call| status::stop_waiting(&call).await;
+    "/v1/shoal/dismiss"                 PUT            Administer Nothing  Own       Nothing   Local  |call| services::dismiss(&call).await;
     "/v1/shoal/protect"                 GET            Read       Nothing  Own       Nothing   Local  |call| protect::report(&call).await;
     "/v1/shoal/drains"                  GET            Read       Nothing  Own       Nothing   Local  |call| drains::list(&call);
     "/v1/shoal/drains/:id"              PUT_DELETE     Drain      Overview Own       Nothing   Local  |call| drains::change(call).await;

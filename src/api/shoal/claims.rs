@@ -13,9 +13,9 @@ use crate::api::consul::relay::copy_of;
 use crate::definition::{repeated_registration, service_registration};
 use crate::history::{ChangeTarget, PendingChange};
 use crate::model::{
-    CheckDefinition, CheckKind, CheckStatus, ClaimResponse, Holder, HolderClaim, HolderCommand, HolderError,
-    HolderPhase, HolderReceipt, HolderRole, InstanceFacts, InstanceId, LocalState, Port, ServiceDefinition,
-    ServiceRecord,
+    CheckDefinition, CheckKind, CheckStatus, ClaimResponse, CrashCause, Holder, HolderClaim, HolderCommand,
+    HolderError, HolderPhase, HolderReceipt, HolderRole, InstanceFacts, InstanceId, LocalState, Port,
+    ServiceDefinition, ServiceRecord,
 };
 use crate::request::{HolderRefusal, HolderRequest, HolderResponse, Request, RequestError};
 use http::StatusCode;
@@ -108,13 +108,12 @@ impl Call {
     async fn ask_for_holder(&self, command: HolderCommand) -> Result<HolderResponse, Failure> {
         let (reply, answer) = oneshot::channel();
         let held = |number| Some(self.app.view.load().local().fact_table().of_holder(number)?.0.to_string());
-        let reason =
-            matches!(command, HolderCommand::Release(_) | HolderCommand::Crash(_)).then(|| {
-                match self.query.get("reason") {
-                    "" => "its holder ended",
-                    given => given,
-                }
-            });
+        let reason = matches!(command, HolderCommand::Release(_) | HolderCommand::Crash(..)).then(|| {
+            match self.query.get("reason") {
+                "" => "its holder ended",
+                given => given,
+            }
+        });
         let pending = self.expect_change(|| ChangeTarget::of_holder(&command, held), reason);
         let exchange = async {
             self.app.requests.send(Request::Holder(HolderRequest { command, reply })).await.ok()?;
@@ -297,9 +296,17 @@ fn refuse_copy(claim: &HolderClaim, local: &LocalState) -> Result<(), Failure> {
 
 async fn release(call: Call) -> HandlerResult {
     let (number, id) = call.named_holder()?;
+    let number_in = |name: &str| match call.query.get(name) {
+        "" => Ok(None),
+        text => text
+            .parse()
+            .map(Some)
+            .map_err(|_| Failure::bad(format!("Invalid {name}={text:?}: expected a number from 0 to 255"))),
+    };
+    let cause = number_in("signal")?.map(CrashCause::Signal).or(number_in("status")?.map(CrashCause::Status));
     let command = match call.query.get("crashed") {
         "" | "false" => HolderCommand::Release(number),
-        "true" => HolderCommand::Crash(number),
+        "true" => HolderCommand::Crash(number, cause.unwrap_or(CrashCause::Unknown)),
         other => return Err(Failure::bad(format!("Invalid crashed={other:?}: expected true or false"))),
     };
     let response = call.ask_for_holder(command).await?;

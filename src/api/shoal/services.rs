@@ -1,8 +1,11 @@
-//! `shoal/services`: the health of each service, with its reason.
+//! `shoal/services`: the health of each service, with its reason. `shoal/dismiss` ends the reports about lost instances.
 
 use crate::api::call::Call;
-use crate::api::call::reply::{HandlerResult, json};
-use crate::model::ServiceHealth;
+use crate::api::call::exchange::refused;
+use crate::api::call::reply::{Failure, HandlerResult, done, json};
+use crate::model::{ServiceHealth, ValueKey};
+use crate::request::Request;
+use crate::wire::dismissals::{self, DISMISSALS_KEY};
 
 pub(crate) fn list(call: &Call) -> HandlerResult {
     let view = call.app.view.load();
@@ -18,4 +21,19 @@ pub(crate) fn list(call: &Call) -> HandlerResult {
     names.sort_unstable();
     let reports: Vec<_> = names.iter().filter_map(|(name, _)| view.health_for_callers(name)).collect();
     json(&reports, call.pretty())
+}
+
+pub(crate) async fn dismiss(call: &Call) -> HandlerResult {
+    let service = call.query.get("service");
+    if service.is_empty() {
+        return Err(Failure::bad("Missing service: expected the name of a service"));
+    }
+    // Two dismissals at once would overwrite each other.
+    let _turn = call.app.within_timeout(call.app.drain_turn.lock()).await?;
+    let view = call.app.view.load();
+    let known = view.value(call.app.info.node.as_str(), DISMISSALS_KEY).map(|value| &value.bytes()[..]);
+    let list = dismissals::with(known.unwrap_or_default(), service, call.app.unix_ms());
+    let key = ValueKey::new(DISMISSALS_KEY).expect("the key is valid");
+    call.ask(|reply| Request::SetValue(key, Some(list.into()), reply)).await?.map_err(refused)?;
+    Ok(done())
 }

@@ -87,7 +87,7 @@ async fn invalid_catalog_requests_change_nothing() {
             DEREGISTER,
             r#"{"Node":"n2","ServiceID":"a"}"#,
             501,
-            "catalog/deregister for other nodes is not supported: register through the agent on that node",
+            "catalog/deregister for other nodes is not supported: deregister through the agent on that node, or run `shoal force-leave NODE` if it is dead",
         ),
         (
             DEREGISTER,

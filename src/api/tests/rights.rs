@@ -41,7 +41,7 @@ const RULES: &[(&str, &str, &str)] = &[
          catalog/register catalog/deregister",
     ),
     ("", "some", "shoal/holders/"),
-    ("", "administer", "coordinate/update event/fire/ shoal/registrars/"),
+    ("", "administer", "coordinate/update event/fire/ shoal/registrars/ shoal/dismiss"),
     (
         "",
         "steer",

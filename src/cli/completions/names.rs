@@ -37,6 +37,7 @@ const ARGUMENTS: &[(&str, NameKind)] = &[
     ("resolve", NameKind::Services),
     ("checks", NameKind::Services),
     ("watch", NameKind::Services),
+    ("dismiss", NameKind::Services),
     ("deregister", NameKind::Instances),
     ("heartbeat", NameKind::Instances),
     ("rtt", NameKind::Nodes),

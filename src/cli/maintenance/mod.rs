@@ -25,7 +25,8 @@ const IN_CONSUL: &str = " (at Consul's agent)";
 #[derive(Debug, clap::Args)]
 #[command(after_help = "An instance in maintenance stays registered, but is excluded from lookups.\n\
     With --node, the whole cluster keeps the host out of lookups, even if it is down, until\n\
-    `off --node`. Such a remote drain needs root or the agent's user.\n\n\
+    `off --node`. Such a remote drain needs root or the agent's user. While it lasts, a plain `off` exits\n\
+    with status 1.\n\n\
     JSON fields when listing: id (null for the whole node), reason, and for a remote drain also node,\n\
     by and since_unix_ms. Other hosts are in the list with --node or --all.")]
 pub struct Maintenance {
@@ -121,7 +122,7 @@ pub(super) async fn maintenance(args: Maintenance, output: &mut Output<'_>) -> R
             output.note(on_one_line(&format!("{} stays in maintenance: {}", row.subject(), row.reason)));
         }
     }
-    Ok(Exit::Done)
+    Ok(if stays { Exit::No } else { Exit::Done })
 }
 
 async fn list(args: &Maintenance, client: &Client, output: &mut Output<'_>) -> Result<Exit, CliFailure> {

@@ -43,6 +43,31 @@ pub(super) const RUN_HELP: &str = "Runs CMD, and keeps an instance alive with he
     shoal run web --port 8080 --drain 5s -- ./serve\n  \
     shoal run web --port 80 --drain 5s --stop-signal QUIT -- nginx -g 'daemon off;'";
 
+/// Adapts an argument of `shoal heartbeat` to `shoal run`, whose help opens with the flags that everybody needs.
+pub(super) fn for_run(argument: clap::Arg) -> clap::Arg {
+    let id = argument.get_id().to_string();
+    let help = argument.get_help().map(ToString::to_string).unwrap_or_default().replace(" with -- CMD", "");
+    let help = match help.strip_prefix("With -- CMD: ") {
+        Some(rest) => rest[..1].to_uppercase() + &rest[1..],
+        None => help,
+    };
+    match (
+        id.as_str(),
+        ["port", "check_http", "drain", "tag", "tags"].iter().position(|common| *common == id),
+    ) {
+        ("command", _) => argument.required(true),
+        ("target", _) => {
+            argument.value_name("NAME").help("Name of the service, or the ID of an instance on this host")
+        }
+        (_, Some(position)) => argument.help(help).display_order(position),
+        ("status" | "note" | "every", None) => argument.help(help).help_heading("Heartbeats"),
+        (_, None) => {
+            let position = argument.get_display_order() + 10;
+            argument.help(help).display_order(position)
+        }
+    }
+}
+
 /// Flags of `shoal heartbeat` and `shoal run`.
 #[derive(Debug, Clone, clap::Args)]
 #[command(

@@ -18,7 +18,11 @@ pub(in crate::cli) const NOTE_CHARS_MAX: usize = 80;
 
 /// The routing of instances, by node and ID.
 #[derive(Debug, Default)]
-pub(in crate::cli) struct RoutingTable(BTreeMap<(String, String), Routing>);
+pub(in crate::cli) struct RoutingTable {
+    rows: BTreeMap<(String, String), (Routing, u16)>,
+    /// Of the returned instances.
+    total_weight: u64,
+}
 
 impl RoutingTable {
     /// For the instances of a service or of all, as lookups with the tags and the health of `query` rank them.
@@ -36,7 +40,14 @@ impl RoutingTable {
     }
 
     pub(in crate::cli) fn get(&self, node: &str, id: &str) -> Option<&Routing> {
-        self.0.get(&(node.to_owned(), id.to_owned()))
+        self.rows.get(&(node.to_owned(), id.to_owned())).map(|(routing, _)| routing)
+    }
+
+    /// A returned instance's part of this host's traffic, such as `5 %`. The table must be that of one service.
+    pub(in crate::cli) fn share_of(&self, node: &str, id: &str) -> Option<String> {
+        let (_, weight) =
+            self.rows.get(&(node.to_owned(), id.to_owned())).filter(|(routing, _)| routing.returned)?;
+        Some(format_share((*weight).into(), self.total_weight))
     }
 
     /// What the last port check found wrong with an instance.
@@ -54,7 +65,21 @@ impl RoutingTable {
 
 impl FromIterator<RoutingRow> for RoutingTable {
     fn from_iter<I: IntoIterator<Item = RoutingRow>>(rows: I) -> Self {
-        Self(rows.into_iter().map(|row| ((row.node, row.id), row.routing)).collect())
+        let rows: BTreeMap<_, _> =
+            rows.into_iter().map(|row| ((row.node, row.id), (row.routing, row.weight))).collect();
+        let returned = rows.values().filter(|(routing, _)| routing.returned);
+        Self { total_weight: returned.map(|(_, weight)| u64::from(*weight)).sum(), rows }
+    }
+}
+
+/// Never rounds a share to nothing or to everything.
+pub(in crate::cli) fn format_share(weight: u64, total: u64) -> String {
+    match 100.0 * weight as f64 / total.max(1) as f64 {
+        percent if weight == 0 || weight == total => format!("{percent:.0} %"),
+        ..0.1 => "<0.1 %".to_owned(),
+        99.9.. => ">99.9 %".to_owned(),
+        percent @ 10.0..99.0 => format!("{percent:.0} %"),
+        percent => format!("{} %", (percent * 10.0).round() / 10.0),
     }
 }
 
@@ -63,6 +88,7 @@ pub(in crate::cli) struct InstanceLine<'a> {
     /// Node, ID, address, status and tags.
     pub(in crate::cli) cells: [String; 5],
     pub(in crate::cli) routing: Option<&'a Routing>,
+    pub(in crate::cli) share: Option<String>,
     /// Why it is not healthy, or why it is in use without its agent.
     pub(in crate::cli) note: Option<&'a str>,
 }
@@ -85,6 +111,7 @@ pub(in crate::cli) fn print_instances(
     let routings = || lines.iter().filter_map(|line| line.routing);
     let optional = [
         ("RETURNED", routings().next().is_some()),
+        ("SHARE", lines.iter().filter(|line| line.share.is_some()).count() > 1),
         ("ZONE", routings().any(|it| it.place().is_some())),
         ("PRIORITY", routings().any(|it| it.priority > 0)),
         ("NOTE", lines.iter().any(|line| !line.note().is_empty())),
@@ -95,6 +122,7 @@ pub(in crate::cli) fn print_instances(
         let of_routing = |cell: fn(&Routing) -> String| line.routing.map(cell).unwrap_or_default();
         let more = [
             of_routing(|it| if it.returned { "yes" } else { "no" }.to_owned()),
+            line.share.clone().unwrap_or_default(),
             of_routing(|it| it.place().unwrap_or_default().to_owned()),
             of_routing(|it| it.priority.to_string()),
             line.note(),
@@ -156,7 +184,9 @@ pub(in crate::cli) async fn instances_at(
             .iter()
             .map(|row| row.reason.as_ref().map(|it| check_output::one_line(it, Some(2 * NOTE_CHARS_MAX))))
             .collect();
+        let table: RoutingTable = rows.iter().copied().cloned().collect();
         let lines = rows.iter().zip(&notes).map(|(row, note)| InstanceLine {
+            share: table.share_of(&row.node, &row.id),
             cells: [
                 row.node.clone(),
                 row.id.clone(),

@@ -3,8 +3,10 @@
 use crate::cli::history::path_with;
 use crate::cli::support::status_age::unix_ms;
 use crate::client::{Client, Error};
+use crate::console::output::Output;
 use crate::console::spans::short_age;
-use crate::model::{HealthReport, ServiceHealth};
+use crate::model::{CrashReport, HealthReport, ServiceHealth};
+use crate::os::shell_word;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -44,6 +46,20 @@ pub(in crate::cli) fn describe(report: &HealthReport) -> String {
         ServiceHealth::Healthy => health.to_string(),
         ServiceHealth::Vanished => format!("{health} {age} ago: {reason}"),
         _ => format!("{health} for {age}: {reason}"),
+    }
+}
+
+/// Says when each crash happened, which the reason omits.
+pub(in crate::cli) fn print_crashes(report: &HealthReport, output: &mut Output<'_>) {
+    for CrashReport { node, id, cause, since_unix_ms } in &report.crashes {
+        let age = short_age(Duration::from_millis(unix_ms().saturating_sub(*since_unix_ms)));
+        output.note(format_args!("crashed {age} ago: {id} on {node} {cause}"));
+    }
+    if !report.crashes.is_empty() {
+        output.note(format_args!(
+            "a replacement on any host ends that, and so does `shoal dismiss {}`",
+            shell_word(&report.service)
+        ));
     }
 }
 

@@ -8,6 +8,9 @@ use crate::os::shell_word;
 /// Up to this many services with the same health, each gets a finding of its own.
 const SINGLE_MAX: usize = 3;
 
+const CRASH_REMEDY: &str = "start the crashed instances again, on any host; `shoal services NAME` lists them, and `shoal dismiss NAME` \
+                            accepts the loss";
+
 /// The name of the finding, its severity, what it means and what to do.
 type HealthAdvice = (FindingName, Severity, &'static str, &'static str);
 
@@ -48,7 +51,7 @@ const fn advice(health: ServiceHealth) -> Option<HealthAdvice> {
             FindingName::ServiceVanished,
             Severity::Warning,
             "lookups return nothing, although nobody has deregistered the service",
-            "start the service again; if it is retired, this finding ends after an hour",
+            "start the service again; if it is retired, run `shoal dismiss NAME`",
         ),
     })
 }
@@ -81,6 +84,9 @@ fn finding(
 ) -> DoctorFinding {
     // Somebody has asked for this outage.
     let severity = if services.iter().all(|service| service.drained) { Severity::Note } else { severity };
+    let has_crashed =
+        name == FindingName::ServiceDegraded && services.iter().any(|service| !service.crashes.is_empty());
+    let (severity, remedy) = if has_crashed { (Severity::Warning, CRASH_REMEDY) } else { (severity, remedy) };
     let finding = match services {
         [HealthReport { service, health, since_unix_ms, reason, .. }] => {
             let end_of_flags = if service.starts_with('-') { "-- " } else { "" };
@@ -105,6 +111,7 @@ mod tests {
 
     fn service(name: &str, health: ServiceHealth) -> HealthReport {
         HealthReport {
+            crashes: Vec::new(),
             service: name.to_owned(),
             health,
             since_unix_ms: 0,

@@ -24,7 +24,7 @@ pub(super) fn confirm(
             log_holder(&command, before, agent);
             let claim_response = match &command {
                 HolderCommand::Claim(claim) => holders::claim_response(agent.local(), claim),
-                HolderCommand::Release(_) | HolderCommand::Crash(_) => None,
+                HolderCommand::Release(_) | HolderCommand::Crash(..) => None,
             };
             answer_later(reply, Ok(HolderResponse { claim_response, unsaved }))
         }
@@ -51,7 +51,7 @@ fn log_holder(command: &HolderCommand, before: &LocalState, agent: &Agent) {
                 Some(_) => {}
             }
         }
-        HolderCommand::Release(number) | HolderCommand::Crash(number) => {
+        HolderCommand::Release(number) | HolderCommand::Crash(number, _) => {
             match before.fact_table().of_holder(*number) {
                 Some((id, _)) if after.services.contains_key(id) => tracing::info!(%id, "a holder exited"),
                 Some((id, _)) => tracing::info!(%id, "deregistered"),

@@ -151,9 +151,13 @@ impl StateReporter {
         if let Some(files) = &self.health_files {
             files.vanished.follow(mirror.vanished());
             files.lost_primaries.follow(mirror.lost_primaries());
+            files.shortfalls.follow(mirror.shortfalls());
             files.outages.follow(mirror.outages());
         }
-        if !mirror.vanished().is_empty() || !mirror.lost_primaries().is_empty() {
+        if !mirror.vanished().is_empty()
+            || !mirror.lost_primaries().is_empty()
+            || !mirror.shortfalls().is_empty()
+        {
             // They expire with a status, which a node without peers would not publish.
             self.schedule.mark_stale();
         }

@@ -6,9 +6,10 @@
 use super::{format, new_name, read_file};
 use crate::edge::disk::{OpenMode, disk};
 use crate::edge::task;
-use crate::model::Port;
+use crate::model::{CrashReport, Port};
 use crate::view::{
-    LostPrimaries, LostPrimary, OutageOrigin, OutageOrigins, VanishedService, VanishedServices, ViewBuilder,
+    LostPrimaries, LostPrimary, OutageOrigin, OutageOrigins, ServiceShortfall, ServiceShortfalls,
+    VanishedService, VanishedServices, ViewBuilder,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -70,6 +71,33 @@ impl CachedRows for LostPrimaries {
 
     fn to_rows(&self) -> Vec<Self::Row> {
         self.iter().map(|(name, lost)| (name.to_string(), lost.since_unix_ms, lost.priority)).collect()
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        Self::ptr_eq(self, other)
+    }
+}
+
+impl CachedRows for ServiceShortfalls {
+    const FILE: &str = "crashes";
+    /// A service, the instances that it needs, its open crashes and its settled ones. A crash is a node, an ID, a cause and a time.
+    type Row = (String, u32, [Vec<(String, String, String, u64)>; 2]);
+
+    fn from_rows(rows: Vec<Self::Row>) -> Self {
+        let crash = |(node, id, cause, since_unix_ms)| CrashReport { node, id, cause, since_unix_ms };
+        let entry = |(name, needed, lists): Self::Row| {
+            let [crashes, settled] = lists.map(|list| list.into_iter().map(crash).collect());
+            (name.into(), Arc::new(ServiceShortfall { needed, crashes, settled, stops: Vec::new() }))
+        };
+        Self::new(rows.into_iter().map(entry).collect())
+    }
+
+    fn to_rows(&self) -> Vec<Self::Row> {
+        let row = |crash: CrashReport| (crash.node, crash.id, crash.cause, crash.since_unix_ms);
+        let lists = |known: &ServiceShortfall| {
+            [&known.crashes, &known.settled].map(|list| list.iter().cloned().map(row).collect())
+        };
+        self.iter().map(|(name, known)| (name.to_string(), known.needed, lists(known))).collect()
     }
 
     fn is_same(&self, other: &Self) -> bool {
@@ -166,6 +194,7 @@ pub(in crate::node) struct ServiceHealthFiles {
     pub(in crate::node) vanished: CacheFile<VanishedServices>,
     pub(in crate::node) lost_primaries: CacheFile<LostPrimaries>,
     pub(in crate::node) outages: CacheFile<OutageOrigins>,
+    pub(in crate::node) shortfalls: CacheFile<ServiceShortfalls>,
 }
 
 impl ServiceHealthFiles {
@@ -180,11 +209,13 @@ impl ServiceHealthFiles {
             vanished: CacheFile::open(dir, cluster, runtime),
             lost_primaries: CacheFile::open(dir, cluster, runtime),
             outages: CacheFile::open(dir, cluster, runtime),
+            shortfalls: CacheFile::open(dir, cluster, runtime),
         };
         builder.restore_vanished(files.vanished.content().values().cloned());
         builder.restore_lost_primaries(
             Arc::unwrap_or_clone(files.lost_primaries.content()).into_iter().collect(),
         );
+        builder.restore_shortfalls(files.shortfalls.content());
         builder.restore_outages(files.outages.content());
         files
     }
@@ -210,6 +241,7 @@ pub(crate) fn fuzz_caches(payload: &[u8]) {
     survives::<VanishedServices>(&file);
     survives::<LostPrimaries>(&file);
     survives::<OutageOrigins>(&file);
+    survives::<ServiceShortfalls>(&file);
     survives::<PortsIgnoringEof>(&file);
     survives::<WatchedListeners>(&file);
 }

@@ -66,7 +66,7 @@ impl PendingCommand {
             HolderCommand::Claim(claim) if holders::is_heartbeat(state, claim) => DiskNeed::Never,
             // A server has to be able to restart on a host whose disk is full.
             HolderCommand::Claim(claim) if !holders::is_for_known_instance(state, claim) => DiskNeed::Always,
-            HolderCommand::Claim(_) | HolderCommand::Release(_) | HolderCommand::Crash(_) => {
+            HolderCommand::Claim(_) | HolderCommand::Release(_) | HolderCommand::Crash(..) => {
                 DiskNeed::IfPossible
             }
         };
@@ -87,7 +87,8 @@ impl PendingCommand {
             Self::Local(command, _) => SavedWithdrawal::of(command),
             Self::Holder(
                 HolderRequest {
-                    command: HolderCommand::Release(number) | HolderCommand::Crash(number), ..
+                    command: HolderCommand::Release(number) | HolderCommand::Crash(number, _),
+                    ..
                 },
                 _,
             ) => Some(SavedWithdrawal::HolderExit(*number)),

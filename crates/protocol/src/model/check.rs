@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The extension field of a check that removes its instance after being critical for this many seconds.
-pub(super) const REMOVAL_DELAY_FIELD: u16 = 1;
+pub const REMOVAL_DELAY_FIELD: u16 = 1;
 
 /// A check as the catalog has it, known to every agent.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -14,7 +14,7 @@ pub enum HolderCommand {
     /// The holder with this number has exited.
     Release(u64),
     /// The same for a process that has failed, so that its service does not count as deregistered.
-    Crash(u64),
+    Crash(u64, super::CrashCause),
 }
 
 /// Everything about a holder. Each heartbeat repeats it, so an agent that has lost its state needs nothing else.

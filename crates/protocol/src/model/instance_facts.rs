@@ -229,8 +229,8 @@ pub struct FactTable {
     by_lapse: OrdSet<(Instant, InstanceId)>,
     entries: usize,
     dismissals: Arc<VecDeque<Dismissal>>,
-    /// The number of each, and whether it crashed.
-    released: Arc<VecDeque<(u64, bool)>>,
+    /// The number of each, and how it crashed.
+    released: Arc<VecDeque<(u64, Option<super::CrashCause>)>>,
     /// The definition files as they were last read.
     files: Option<Arc<FileDefinitions>>,
 }
@@ -304,14 +304,14 @@ impl FactTable {
         self.released.iter().any(|(released, _)| *released == number)
     }
 
-    /// Whether this holder was released lately because its process had failed.
-    pub fn has_crashed(&self, number: u64) -> bool {
-        self.released.contains(&(number, true))
+    /// How its process had failed, if this holder was released lately because of that.
+    pub fn crash_of(&self, number: u64) -> Option<super::CrashCause> {
+        self.released.iter().find_map(|(released, crash)| crash.filter(|_| *released == number))
     }
 
     /// Remembers that a holder was released.
-    pub(crate) fn add_released(&mut self, number: u64, has_crashed: bool) {
-        push_bounded(Arc::make_mut(&mut self.released), (number, has_crashed), RELEASED_MAX);
+    pub(crate) fn add_released(&mut self, number: u64, crash: Option<super::CrashCause>) {
+        push_bounded(Arc::make_mut(&mut self.released), (number, crash), RELEASED_MAX);
     }
 
     /// The instances of the definition files, including those that an operator has deregistered since.

@@ -46,7 +46,7 @@ mod user_event;
 
 pub use active_check::{ActiveCheck, CheckTarget, CheckTls, HttpCheck};
 pub use catalog_state::{CatalogEvent, CatalogState, RememberedMember};
-pub use check::{Alias, CheckDefinition, CheckKind, CheckRecord};
+pub use check::{Alias, CheckDefinition, CheckKind, CheckRecord, REMOVAL_DELAY_FIELD};
 pub use cluster_part::ClusterPart;
 pub use consul_copy::{COPY_MARK, copy_id};
 pub use coordinate::{COORDINATE_DIMENSIONS, Coordinate, Rtt};
@@ -88,7 +88,7 @@ pub use reach::HostPort;
 pub use registrars::{REPLACED_OUTPUT, RegistrarKind, RegistrarTrouble, STATE_TTL};
 pub use secrets::{names_secret, without_keys, without_passwords};
 pub use service::{Port, ServiceDefinition, ServiceRecord, TaggedAddress, Weights};
-pub use service_health::{HealthReport, ServiceHealth, WriterReport};
+pub use service_health::{CrashCause, CrashReport, HealthReport, ServiceHealth, WriterReport};
 pub use shoal_types::{ALL_INSTANCES_KEY, PRIORITY_KEY, SINGLE_WRITER_KEY};
 pub use tagged_urls::{is_url, tagged_urls};
 pub use text::{abridged, is_hidden, visible, visible_json, visible_line};

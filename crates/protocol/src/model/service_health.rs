@@ -9,7 +9,7 @@ use std::fmt;
 pub enum ServiceHealth {
     /// They get primaries, and no instance has a problem.
     Healthy,
-    /// They get primaries, but some instance has a problem.
+    /// They get primaries, but some instance has a problem or has crashed.
     Degraded,
     /// All usable instances have a priority above 0.
     Standby,
@@ -91,6 +91,46 @@ pub struct HealthReport {
     /// The instance that lookups of a single writer returned last, if this agent has seen one since it started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_writer: Option<WriterReport>,
+    /// The crashed instances that are not replaced, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub crashes: Vec<CrashReport>,
+}
+
+/// How the process of an instance has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CrashCause {
+    /// Its holder has not said.
+    Unknown,
+    /// It exited with this status.
+    Status(u8),
+    /// This signal killed it.
+    Signal(u8),
+    /// A TTL has expired, as when the holder was killed too.
+    NoHeartbeat,
+}
+
+impl fmt::Display for CrashCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unknown => f.write_str("failed"),
+            Self::Status(status) => write!(f, "exited with status {status}"),
+            Self::Signal(signal) => write!(f, "was killed by signal {signal}"),
+            Self::NoHeartbeat => f.write_str("stopped sending heartbeats"),
+        }
+    }
+}
+
+/// A crashed instance.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CrashReport {
+    /// The name of its node.
+    pub node: String,
+    /// Its ID.
+    pub id: String,
+    /// A [`CrashCause`] in words.
+    pub cause: String,
+    /// When this agent noticed, in milliseconds since 1970.
+    pub since_unix_ms: u64,
 }
 
 /// The instance of a single writer, and where it listens.

@@ -32,8 +32,8 @@ pub fn frame(kind: u8, body: &[u8]) {
     if let Ok(report) = codec::decode::<PortReport>(body) {
         assert_eq!(codec::decode(&codec::encode(&report)), Ok(report));
     }
-    for has_crashed in [false, true] {
-        assert_eq!(crash_list::contains(&crash_list::updated(body, "web", has_crashed), "web"), has_crashed);
+    for crash in [None, Some(crate::model::CrashCause::Signal(9))] {
+        assert_eq!(crash_list::cause_of(&crash_list::updated(body, "web", crash), "web"), crash);
     }
     if body.len() <= BODY_BYTES_MAX
         && let Ok(Some(frame)) = Frame::decode(kind, body)

@@ -9,6 +9,7 @@ pub mod codec;
 pub mod coordinate;
 pub mod crash_list;
 pub mod datagram;
+pub mod dismissals;
 pub mod exam;
 pub mod frame;
 pub mod fuzzing;

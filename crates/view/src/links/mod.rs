@@ -366,6 +366,7 @@ impl Links {
             // A view that is built again continues with higher indexes, so that waiting callers notice.
             let index = index_after(self.highest_index.unwrap_or(unix_ms * 1_000) + INDEXES_APART);
             let mut remote = Remote::new(&cluster, self.preference, index, now);
+            remote.set_clock(unix_ms);
             remote.protection = Arc::clone(&self.protection);
             // Even the first response must report its age, and must not show stale instances as passing.
             if let Some(known) = self.clusters.iter().find(|known| *known.name == *cluster) {
@@ -404,6 +405,7 @@ impl Links {
         if !self.is_active() {
             return;
         }
+        self.remotes.values_mut().for_each(|remote| remote.set_clock(unix_ms));
         let is_tick = self.tick_at <= now || self.links.values().any(|link| link.pool.is_retirement_due(now));
         if is_tick {
             self.tick_at = now + TICK;

@@ -81,9 +81,14 @@ impl Remote {
         self.builder.set_status(AgentStatus { since_heard_ms: Some(silent_ms), ..AgentStatus::default() });
     }
 
+    /// Sets the time of the following changes.
+    pub(super) fn set_clock(&mut self, unix_ms: u64) {
+        self.builder.set_clock(unix_ms);
+    }
+
     /// Makes all changes since the last call visible. `unix_ms` is the wall clock, in milliseconds since 1970.
     pub(super) fn publish(&mut self, unix_ms: u64) {
-        self.builder.set_clock(unix_ms);
+        self.set_clock(unix_ms);
         self.builder.publish();
     }
 

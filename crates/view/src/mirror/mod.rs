@@ -19,7 +19,7 @@ use crate::view::{
     ViewBuilder,
 };
 use crate::wire::remote_drain::REMOTE_DRAIN_KIND;
-use crate::wire::{crash_list, large, query, record, value};
+use crate::wire::{crash_list, dismissals, large, query, record, value};
 use imbl::ordmap::DiffItem;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -123,7 +123,7 @@ impl Mirror {
             EntryKey::Unknown(REMOTE_DRAIN_KIND, _) => self.follow_drains(agent),
             EntryKey::Unknown(crash_list::CRASH_LIST_KIND, _) => {
                 let list = found.and_then(|(_, _, entry)| entry.raw_body()).unwrap_or_default();
-                self.builder.note_late_crashes(owner, &|id| crash_list::contains(list, id));
+                self.builder.note_late_crashes(owner, &|id| crash_list::cause_of(list, id));
             }
             EntryKey::Unknown(..) => {
                 if let Some(id) = large::service_of(key) {
@@ -136,6 +136,10 @@ impl Mirror {
                     self.dirty = true;
                 }
                 let Some(key) = value::key_of(key) else { return };
+                if key.as_str() == dismissals::DISMISSALS_KEY {
+                    let list = found.and_then(|(_, _, entry)| entry.raw_body()).unwrap_or_default();
+                    self.builder.dismiss(&|service| dismissals::time_of(list, service));
+                }
                 let value = found.and_then(|(g, v, entry)| Value::new(g, v, entry));
                 self.builder.set_value(owner, &key, value);
             }
@@ -181,12 +185,11 @@ impl Mirror {
                 self.forget_verdict(&place);
                 let crashes =
                     agent.packed_entry(owner, &crash_list::key()).and_then(|(_, _, entry)| entry.raw_body());
-                match agent.generation_without(owner, &EntryKey::Service(id.clone())) {
-                    _ if crashes.is_some_and(|list| crash_list::contains(list, id.as_str())) => {
-                        self.builder.remove_crashed(owner, id)
-                    }
-                    Some(generation) => self.builder.lose_service(owner, id, generation),
-                    None => self.builder.remove_service(owner, id),
+                let crash = crashes.and_then(|list| crash_list::cause_of(list, id.as_str()));
+                match (crash, agent.generation_without(owner, &EntryKey::Service(id.clone()))) {
+                    (Some(cause), _) => self.builder.remove_crashed(owner, id, cause),
+                    (None, Some(generation)) => self.builder.lose_service(owner, id, generation),
+                    (None, None) => self.builder.remove_service(owner, id),
                 }
             }
             // Keep the previous version until all parts of the new one have arrived.
@@ -280,6 +283,11 @@ impl Mirror {
     /// See [`ViewBuilder::last_resorts`].
     pub const fn last_resorts(&self) -> &LastResorts {
         self.builder.last_resorts()
+    }
+
+    /// See [`ViewBuilder::shortfalls`].
+    pub const fn shortfalls(&self) -> &crate::view::ServiceShortfalls {
+        self.builder.shortfalls()
     }
 
     /// See [`ViewBuilder::vanished`].

@@ -7,6 +7,7 @@
 mod agents;
 mod census;
 mod checks;
+mod crashes;
 mod health;
 mod instances;
 mod known;
@@ -372,7 +373,7 @@ impl ViewBuilder {
         let published = self.shared.load_full();
         self.update_vetoes(&published);
         let recounted = self.update_standings(&published);
-        self.update_vanished(&published);
+        self.update_vanished(&recounted, &published);
         self.update_health(recounted, &published);
         self.update_downtime(&published);
         self.update_census();

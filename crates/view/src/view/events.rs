@@ -219,6 +219,8 @@ pub struct Observation {
     pub reported: Option<CheckStatus>,
     /// What an update has replaced.
     pub replaced: Option<ReplacedRecord>,
+    /// Set if an instance was deregistered because its process had failed.
+    pub crash: Option<crate::model::CrashCause>,
 }
 
 /// A record before its update. It shares its memory with the earlier views.

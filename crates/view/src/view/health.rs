@@ -5,9 +5,9 @@
 //! [`InstanceStanding`], and a service counts them, so a change costs the same in a service of any size. The test
 //! `health_agrees_with_lookups_after_random_changes` compares the result with real lookups.
 
-use super::View;
 use super::table::{Check, Folded, Instance, Node};
-use crate::model::{Health, HealthReport, ServiceHealth, WriterReport};
+use super::{ServiceShortfall, View};
+use crate::model::{CrashReport, Health, HealthReport, ServiceHealth, WriterReport};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub const VANISHED_FOR_MS: u64 = 3_600_000;
 /// The first word of the reason with which `docs/autoscaling.md` drains a host that is about to be deleted. Apart from that word,
 /// peers see the same events as for the reboot of a drained host.
 const SCALE_IN_REASON: &str = "scale-in";
-/// Instances that the reason of a conflict names.
+/// Instances that a reason names.
 const NAMED_MAX: usize = 4;
 
 /// All that the health of a service needs to know about one instance.
@@ -82,6 +82,8 @@ pub(super) struct StandingCounts {
     all: [u32; STANDINGS.len()],
     /// The drained instances that will not come back.
     scaled_in: u32,
+    /// See [`Instance::is_established`].
+    pub(super) established: u32,
     /// Priority 0 has a field of its own, so that most services need no allocation.
     zero: PriorityCount,
     /// The other registered priorities, in ascending order.
@@ -103,6 +105,9 @@ impl StandingCounts {
         apply(&mut self.all[standing as usize]);
         if standing == InstanceStanding::Drained && is_scaled_in(node, instance) {
             apply(&mut self.scaled_in);
+        }
+        if instance.is_established() {
+            apply(&mut self.established);
         }
         let level = self.level_mut(instance.record.priority());
         apply(&mut level.registered);
@@ -161,15 +166,23 @@ impl StandingCounts {
     }
 
     /// With a single writer, all other instances are expected to fail their check.
-    pub(super) fn health(&self, has_single_writer: bool, lost_priority: Option<u16>) -> ServiceHealth {
+    pub(super) fn health(
+        &self,
+        has_single_writer: bool,
+        lost_priority: Option<u16>,
+        shortfall: Option<&ServiceShortfall>,
+    ) -> ServiceHealth {
         use InstanceStanding::{Conflict, Critical, HostFailed, LastResort, Passing};
-        let has_failures = self.of(Critical) + self.of(HostFailed) + self.of(LastResort) > 0;
+        let (crashed, settled) =
+            shortfall.map_or((0, 0), |known| (known.crashes.len(), known.settled.len() as u32));
+        let has_failures =
+            self.of(Critical).saturating_sub(settled) + self.of(HostFailed) + self.of(LastResort) > 0;
         match self.usable() {
             _ if self.of(Conflict) > 0 => ServiceHealth::Conflict,
             0 if self.of(LastResort) > 0 => ServiceHealth::LastResort,
             0 => ServiceHealth::Unavailable,
             _ if self.primaries(lost_priority).usable == 0 => ServiceHealth::Standby,
-            usable if usable > self.of(Passing) || (has_failures && !has_single_writer) => {
+            usable if crashed > 0 || usable > self.of(Passing) || (has_failures && !has_single_writer) => {
                 ServiceHealth::Degraded
             }
             _ => ServiceHealth::Healthy,
@@ -270,10 +283,12 @@ impl View {
     /// [`Self::health`] with its reason.
     pub fn health_report(&self, name: &str) -> Option<HealthReport> {
         let (health, since_unix_ms) = self.health(name)?;
+        let crashes =
+            self.shortfalls.get(&*super::folded(name)).map(|known| known.crashes.clone()).unwrap_or_default();
         let (service, reason, counts) = match self.service(name) {
             Some(service) => (
                 service.name.to_string(),
-                self.explain_health(name, health, &service.standings),
+                self.explain_health(name, health, &service.standings) + &crash_clauses(&crashes),
                 service.standings.clone(),
             ),
             None => {
@@ -294,6 +309,7 @@ impl View {
             single_writer: self.has_single_writer(name),
             drained: self.downtime(name).is_some_and(|downtime| downtime.is_in_maintenance()),
             last_writer: self.last_writer(name).cloned(),
+            crashes,
         })
     }
 
@@ -401,6 +417,19 @@ impl View {
             }
             ServiceHealth::Healthy | ServiceHealth::Degraded => counts.to_string(),
         }
+    }
+}
+
+/// Names the latest crashes.
+fn crash_clauses(crashes: &[CrashReport]) -> String {
+    let (earlier, named) = crashes.split_at(crashes.len().saturating_sub(NAMED_MAX));
+    let clause = |CrashReport { node, id, cause, .. }: &CrashReport| format!("{id} on {node} {cause}");
+    let mut clauses: Vec<String> = named.iter().map(clause).collect();
+    clauses.extend((!earlier.is_empty()).then(|| format!("and {} more", earlier.len())));
+    if clauses.is_empty() {
+        String::new()
+    } else {
+        format!("; {} crashed: {}", crashes.len(), clauses.join(", "))
     }
 }
 

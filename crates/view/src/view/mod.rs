@@ -29,6 +29,7 @@
 //! [`View::values_revision`] tells whether they changed.
 
 mod builder;
+mod crashes;
 mod downtime;
 mod events;
 mod gone;
@@ -56,6 +57,7 @@ mod values;
 mod zones;
 
 pub use builder::{LastResorts, OutageOrigin, OutageOrigins, ViewBuilder, WITHDRAW_MAX};
+pub use crashes::{ServiceShortfall, ServiceShortfalls};
 pub use downtime::ServiceDowntime;
 pub use events::{EventName, Observation, ObservationScope, ReplacedRecord};
 pub use health::{LostPrimaries, LostPrimary, VANISHED_FOR_MS, VanishedService, VanishedServices};
@@ -218,6 +220,7 @@ pub struct View {
     services_gone: Gone,
     vanished: VanishedServices,
     lost_primaries: LostPrimaries,
+    shortfalls: ServiceShortfalls,
     downtime: downtime::DowntimeLedger,
     /// For each service with a single writer, as long as it exists or counts as vanished.
     last_writers: imbl::OrdMap<table::Folded, crate::model::WriterReport>,
@@ -277,6 +280,7 @@ impl View {
             nodes_gone: Gone::new(seed),
             services_gone: Gone::new(seed),
             vanished: VanishedServices::default(),
+            shortfalls: ServiceShortfalls::default(),
             lost_primaries: LostPrimaries::default(),
             downtime: downtime::DowntimeLedger::default(),
             last_writers: imbl::OrdMap::new(),

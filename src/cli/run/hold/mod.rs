@@ -127,12 +127,18 @@ impl Hold {
     }
 
     /// `reason` is for the agent's history.
-    pub(in crate::cli) async fn release(&self, end: CommandEnd, reason: &str, output: &mut Output<'_>) {
+    pub(in crate::cli) async fn release(
+        &self,
+        end: CommandEnd,
+        exit: Option<std::process::ExitStatus>,
+        reason: &str,
+        output: &mut Output<'_>,
+    ) {
         // An earlier response may have left one.
         self.client.take_warning();
         let released = match end {
             CommandEnd::Intended => self.claimant.release_because(reason).await,
-            CommandEnd::Crashed => self.claimant.release_after_crash(reason).await,
+            CommandEnd::Crashed => self.claimant.release_after_crash(reason, exit).await,
         };
         print_warning(&self.client, output);
         if let Err(e) = released {

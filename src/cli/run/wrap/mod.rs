@@ -49,7 +49,7 @@ pub(in crate::cli) async fn run_command(
         Ok(job) => job,
         Err(error) => {
             let (message, code) = steps::start_failure(&program, &error);
-            held.release(CommandEnd::Crashed, &message, output).await;
+            held.release(CommandEnd::Crashed, None, &message, output).await;
             output.error(message);
             return Ok(Exit::Command(code));
         }
@@ -112,7 +112,7 @@ pub(in crate::cli) async fn run_command(
         Ok(status) => end_of(exit_code(*status), &received),
         Err(_) => CommandEnd::Crashed,
     };
-    held.release(end, &format!("its process stopped: {how}"), output).await;
+    held.release(end, ended.as_ref().ok().copied(), &format!("its process stopped: {how}"), output).await;
     let status = ended.map_err(|e| CliFailure::no(format!("cannot wait for {program}: {e}")))?;
     Ok(Exit::Command(exit_code(status)))
 }

@@ -29,6 +29,7 @@ const TASKS: &[(&str, &[&str], &[&str])] = &[
             "heartbeat",
             "wait",
             "maintenance",
+            "dismiss",
             "containers",
             "pods",
             "consul",

@@ -18,6 +18,8 @@ use tokio::time::sleep;
 /// Has the only instance of `solo`.
 const SOLO_HOST: HostId = HostId(1);
 const SOLO_PORT: u16 = 7_001;
+const CART_PORT: u16 = 7_101;
+const DEGRADED_ALERT_WITHIN: Duration = Duration::from_secs(18 * 60);
 /// Has the only instance of `pod`, whose address other hosts cannot check.
 const POD_HOST: HostId = HostId(2);
 /// Has only instances of services that every host has.
@@ -53,6 +55,12 @@ pub(super) enum AlertEpisode {
     LastHostScaledIn,
     /// All other agents restart during a [`Self::PatchNight`].
     PatchNightWithRestarts,
+    /// One of the three instances of `cart` crashes, and stays away.
+    UnreplacedCrash,
+    /// The same, but another host replaces it within seconds.
+    ReplacedCrash,
+    /// A new version of `cart` fails alongside the old one, and nobody tries again.
+    Rollback,
 }
 
 pub(super) async fn register_services() {
@@ -70,6 +78,23 @@ pub(super) async fn register_services() {
     )
     .await;
     sleep(Duration::from_secs(10)).await;
+}
+
+pub(super) async fn start_cart() {
+    for host in 0..3 {
+        hold_cart(HostId(host), CART_PORT).await;
+    }
+    sleep(Duration::from_secs(180)).await;
+}
+
+/// The port is also the number of the holder, which outlasts the day without a heartbeat.
+async fn hold_cart(host: HostId, port: u16) {
+    let service = json!({"Name": "cart", "Port": port, "Check": {"TTL": "24h"}});
+    insist(host, &format!("/v1/shoal/holders/{port}"), &json!({"Service": service, "ChooseID": true})).await;
+}
+
+async fn crash_cart(host: HostId, port: u16) {
+    command(host, "DELETE", &format!("/v1/shoal/holders/{port}?crashed=true&signal=9"), &Value::Null).await;
 }
 
 impl AlertEpisode {
@@ -190,6 +215,23 @@ impl AlertEpisode {
                     crash_solo(rng.random_range(8..45)).await;
                     sleep(Duration::from_secs(rng.random_range(20..35))).await;
                 }
+            }
+            Self::UnreplacedCrash => {
+                crash_cart(HostId(0), CART_PORT).await;
+                sleep(DEGRADED_ALERT_WITHIN).await;
+                hold_cart(HostId(0), CART_PORT + 1).await;
+            }
+            Self::ReplacedCrash => {
+                crash_cart(HostId(1), CART_PORT).await;
+                sleep(Duration::from_secs(rng.random_range(1..30))).await;
+                hold_cart(HostId(3), CART_PORT).await;
+                sleep(DEGRADED_ALERT_WITHIN).await;
+            }
+            Self::Rollback => {
+                hold_cart(HostId(2), CART_PORT + 1).await;
+                sleep(Duration::from_secs(rng.random_range(1..60))).await;
+                crash_cart(HostId(2), CART_PORT + 1).await;
+                sleep(DEGRADED_ALERT_WITHIN).await;
             }
             Self::Crash => crash_solo(lasts_s).await,
             Self::AgentCrash => act(SOLO_HOST, outage(OutageKind::Kill), lasts_s).await,

@@ -38,6 +38,9 @@ impl ScrapedDay {
         let timeline = day::run_with(&DayPlan { seed, ..DayPlan::calm(HOSTS) }, async |day| {
             day.judge.borrow_mut().retire();
             episodes::register_services().await;
+            if episodes.contains(&AlertEpisode::UnreplacedCrash) {
+                episodes::start_cart().await;
+            }
             let recorder = ScrapeRecorder::new(include_str!("../../../../packaging/prometheus/alerts.yml"));
             let story = async {
                 let rng = &mut seed::stream(seed, "episodes", 0);
@@ -106,6 +109,15 @@ fn alerts_fire_when_callers_suffer_and_only_then() {
         wrong.extend(verdicts.into_iter().map(|verdict| format!("seed {seed}: {verdict}")));
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn only_a_crash_without_a_replacement_degrades_its_service() {
+    for seed in shoal_testkit::seeds(1..2) {
+        let episodes = [AlertEpisode::Rollback, AlertEpisode::ReplacedCrash, AlertEpisode::UnreplacedCrash];
+        assert_eq!(ScrapedDay::run(seed, &episodes).verdicts(RULES), BTreeSet::new(), "seed {seed}");
+    }
 }
 
 #[test]

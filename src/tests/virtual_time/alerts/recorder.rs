@@ -83,6 +83,7 @@ impl ScrapeRecorder {
             ("truth_episode".to_owned(), episode.is_some()),
             ("truth_fault".to_owned(), episode.is_some_and(AlertEpisode::is_fault)),
             ("truth_drained{service='solo'}".to_owned(), episode.is_some_and(AlertEpisode::drains_solo)),
+            ("truth_crashed{service='cart'}".to_owned(), episode == Some(AlertEpisode::UnreplacedCrash)),
             (format!("truth_lossy{{{client}}}"), episode == Some(AlertEpisode::PacketLoss)),
             (
                 format!("truth_lossy_one_way{{{client}}}"),

@@ -20,6 +20,14 @@ groups:
           truth_down_seconds offset 1m - min_over_time(truth_down_seconds[10m]) >= 165
           unless on (service) max_over_time(page[10m])
       - record: verdict
+        labels: {wrong: missed crash}
+        expr: |
+          min_over_time(truth_crashed[16m]) == 1 unless on (service) firing{alertname="ShoalServiceDegraded"}
+      - record: verdict
+        labels: {wrong: degraded without a crash}
+        expr: |
+          firing{service="cart"} unless on (service) max_over_time(truth_crashed[1m]) == 1
+      - record: verdict
         labels: {wrong: missed maintenance}
         expr: |
           min_over_time(truth_drained[2m]) == 1 unless on (service) firing{severity="warning"}

@@ -99,7 +99,7 @@ pub(crate) fn dry_run_holder(
             validate(&after)?;
             validate(&local::holders::showing(&after, claim.number, now))?;
         }
-        HolderCommand::Claim(_) | HolderCommand::Release(_) | HolderCommand::Crash(_) => {}
+        HolderCommand::Claim(_) | HolderCommand::Release(_) | HolderCommand::Crash(..) => {}
     }
     Ok(after)
 }
@@ -148,7 +148,7 @@ impl LocalRegistry {
         let mut is_news = changes.has_new_facts;
         for key in changes.entries {
             if let EntryKey::Service(id) = &key {
-                publication::update_crash_list(id, changes.crashed.contains(id), table, cx);
+                publication::update_crash_list(id, changes.crashed.get(id).copied(), table, cx);
             }
             is_news |= self.publish_with_drain(&key, table, cx);
             if let EntryKey::Check(id) = &key {

@@ -203,10 +203,15 @@ impl LocalRegistry {
 }
 
 /// Call this before the instance is written or deleted, so that a reader of any prefix of the writes knows why.
-pub(super) fn update_crash_list(id: &InstanceId, has_crashed: bool, table: &mut OwnTable<'_>, cx: &mut Cx) {
+pub(super) fn update_crash_list(
+    id: &InstanceId,
+    crash: Option<crate::model::CrashCause>,
+    table: &mut OwnTable<'_>,
+    cx: &mut Cx,
+) {
     let known = table.catalog().bytes(cx.own.key(), &crash_list::key()).unwrap_or_default();
-    if crash_list::contains(known, id.as_str()) != has_crashed {
-        let body = crash_list::updated(known, id.as_str(), has_crashed);
+    if crash_list::cause_of(known, id.as_str()) != crash {
+        let body = crash_list::updated(known, id.as_str(), crash);
         table.tell(crash_list::key(), if body.is_empty() { None } else { Some(Bytes::from(body)) }, cx);
     }
 }

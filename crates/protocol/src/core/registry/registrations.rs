@@ -37,7 +37,7 @@ pub(super) struct Registrations {
 #[derive(Debug, Default)]
 pub(super) struct RegistrationDelta {
     /// The instances that were removed because their last holder crashed.
-    pub(super) crashed: Vec<InstanceId>,
+    pub(super) crashed: std::collections::BTreeMap<InstanceId, crate::model::CrashCause>,
     /// The catalog entries that may differ, in the order in which to write them.
     pub(super) entries: Vec<EntryKey>,
     /// Checks whose last run has to end.
@@ -153,9 +153,9 @@ impl Registrations {
             }
             if let DiffItem::Remove(id, _) = item
                 && let Some(facts) = old.get(id.as_str())
-                && facts.holders.iter().any(|holder| new.has_crashed(holder.number))
+                && let Some(cause) = facts.holders.iter().find_map(|holder| new.crash_of(holder.number))
             {
-                changes.crashed.push(id.clone());
+                changes.crashed.insert(id.clone(), cause);
             }
         }
         let mut redefined: Vec<(CheckId, Option<Arc<LocalCheck>>)> = Vec::new();

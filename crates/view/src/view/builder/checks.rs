@@ -43,6 +43,9 @@ impl ViewBuilder {
             self.observe_first_output(name, &check.record);
         }
         let previous = known.as_ref().map(|known| known.record.status());
+        if check.has_expired() && previous.is_some_and(|status| status != CheckStatus::Critical) {
+            self.note_expiry(name, check.record.service_id());
+        }
         let redefined = known.filter(|known| is_redefined(&known.record, &check.record));
         let mut replaced = redefined.map(|known| ReplacedRecord::Check(known.record));
         // The log names only the new status then.

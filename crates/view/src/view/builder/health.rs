@@ -49,7 +49,7 @@ impl ViewBuilder {
         names
     }
 
-    /// Updates the health of these services, and of those whose lost primary has changed.
+    /// Updates the health of these services, and of those whose lost primary or shortfall has changed.
     pub(super) fn update_health(&mut self, mut names: Vec<Folded>, published: &View) {
         let (old, new) = (&published.lost_primaries, &self.next.lost_primaries);
         if !Arc::ptr_eq(old, new) {
@@ -57,10 +57,17 @@ impl ViewBuilder {
                 old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).cloned(),
             );
         }
+        let (old, new) = (&published.shortfalls, &self.next.shortfalls);
+        if !Arc::ptr_eq(old, new) {
+            names.extend(
+                old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).cloned(),
+            );
+        }
         for name in names {
             let lost_priority = self.next.lost_priority(&name);
+            let shortfall = self.next.shortfalls.get(&name).map(|shortfall| &**shortfall);
             let Some(service) = self.next.services.get_mut(&name).map(Arc::make_mut) else { continue };
-            let health = service.standings.health(service.single_writers > 0, lost_priority);
+            let health = service.standings.health(service.single_writers > 0, lost_priority, shortfall);
             let unchanged = published.service(&name).filter(|before| before.health == health);
             let since_ms = unchanged.map_or(self.unix_ms, |before| before.health_since_ms);
             (service.health, service.health_since_ms) = (health, since_ms);

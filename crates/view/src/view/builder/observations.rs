@@ -40,7 +40,14 @@ impl ViewBuilder {
         if let Some(change) = self.unlogged_check(&own, result, previous) {
             self.observations.insert(
                 at,
-                Observation { event, change, cause: None, reported: Some(reported), replaced: None },
+                Observation {
+                    event,
+                    change,
+                    cause: None,
+                    reported: Some(reported),
+                    replaced: None,
+                    crash: None,
+                },
             );
         }
     }
@@ -97,7 +104,14 @@ impl ViewBuilder {
             }
             _ => None,
         };
-        self.observations.push(Observation { event, change, cause, reported: None, replaced: None });
+        self.observations.push(Observation {
+            event,
+            change,
+            cause,
+            reported: None,
+            replaced: None,
+            crash: None,
+        });
     }
 
     /// Vetoes are updated last, so the change of a host was observed with the veto that its instance had before.

@@ -1,14 +1,15 @@
 //! Remembers the services that have lost their last instance, or their last primary, without a deregistration.
 //!
 //! Without that memory, a service whose only host is shut down would look like one that never existed, and the best standby
-//! would look like the primary.
+//! would look like the primary. The same causes tell which removals are [crashes](super::crashes).
 
 use super::ViewBuilder;
-use crate::model::{Generation, InstanceId, MemberStatus, NodeKey, NodeName};
-use crate::view::View;
+use super::crashes::{EndKind, InstanceEnd, RecentTurnover};
+use crate::model::{CrashCause, Generation, Health, InstanceId, MemberStatus, NodeKey, NodeName};
 use crate::view::health::{LostPrimaries, LostPrimary, VANISHED_FOR_MS, VanishedService, VanishedServices};
-use crate::view::table::{Folded, Instance, fold};
+use crate::view::table::{Check, Folded, Instance, fold};
 use crate::view::touched::Touched;
+use crate::view::{EventName, View};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,13 +20,15 @@ const VANISHED_MAX: usize = 1_000;
 const RECENT_MAX: usize = 64;
 /// This agent may have learned that much later than the owner that a check was critical.
 const REMOVAL_SLACK: Duration = Duration::from_secs(5);
+/// Another agent may have noticed a loss that much later than the one on which it was dismissed.
+const DISMISSAL_SLACK_MS: u64 = 2_000;
 /// The table of an agent that has restarted arrives within this time. A later removal has only missed its deletion.
 const NEW_RUN_MS: u64 = 10 * 60_000;
 
 /// Why an instance is gone although nobody deregistered it.
 #[derive(Debug, Clone, Copy)]
 enum InstanceLoss {
-    Crashed,
+    Crashed(CrashCause),
     Hidden,
     StayedCritical,
     NotInNewRun,
@@ -35,15 +38,16 @@ enum InstanceLoss {
 
 impl InstanceLoss {
     /// What the node has done to the last instance.
-    const fn describe(self) -> &'static str {
-        match self {
-            Self::Crashed => "lost the last instance, because its process failed",
+    fn describe(self) -> String {
+        let text = match self {
+            Self::Crashed(cause) => return format!("lost the last instance, because its process {cause}"),
             Self::Hidden => "had the last instance, which was hidden because it lacks a valid signature",
             Self::StayedCritical => "removed the last instance, because it stayed critical",
             Self::NotInNewRun => "restarted without the last instance",
             Self::HostLeft => "left the cluster with the last instance",
             Self::HostRemoved => "was removed from the cluster with the last instance",
-        }
+        };
+        text.to_owned()
     }
 }
 
@@ -53,6 +57,11 @@ struct RemovedInstance {
     instance: Arc<Instance>,
     node: NodeName,
     was_last: bool,
+    was_drained: bool,
+    /// It had just been added to its host, as a new version is.
+    was_new: bool,
+    /// It has counted as a stop already.
+    is_late: bool,
     /// Why it was removed from a node that stays, unless it was deregistered.
     loss: Option<InstanceLoss>,
 }
@@ -62,8 +71,18 @@ struct RemovedInstance {
 pub(super) struct InstanceRemovals {
     /// Since the last publication. Only the next one shows whether their nodes have gone too.
     pending: Vec<RemovedInstance>,
-    /// The last instances and primaries that seemed deregistered. A deletion can overtake the crash list that explains it.
+    /// The instances that seemed deregistered. A deletion can overtake the crash list that explains it.
     recent: VecDeque<RemovedInstance>,
+    /// The instances whose heartbeats have stopped since the last publication.
+    expired: Vec<InstanceEnd>,
+    turnover: RecentTurnover,
+}
+
+impl InstanceRemovals {
+    fn keep_as_recent(&mut self, removed: RemovedInstance) {
+        self.recent.truncate(RECENT_MAX - 1);
+        self.recent.push_front(RemovedInstance { is_late: true, ..removed });
+    }
 }
 
 impl ViewBuilder {
@@ -105,8 +124,14 @@ impl ViewBuilder {
     }
 
     /// Like [`Self::remove_service`], for an instance in its owner's crash list.
-    pub(crate) fn remove_crashed(&mut self, owner: NodeKey, id: &InstanceId) {
-        self.remove_lost(owner, id, InstanceLoss::Crashed);
+    pub(crate) fn remove_crashed(&mut self, owner: NodeKey, id: &InstanceId, cause: CrashCause) {
+        let position = self.observations.len();
+        self.remove_lost(owner, id, InstanceLoss::Crashed(cause));
+        for observation in &mut self.observations[position..] {
+            if observation.event == EventName::InstanceDeregistered {
+                observation.crash = Some(cause);
+            }
+        }
     }
 
     /// Like [`Self::remove_service`], for an instance that may not use its protected name.
@@ -124,17 +149,58 @@ impl ViewBuilder {
     }
 
     /// Applies a new crash list of `owner` to the instances that are gone already.
-    pub(crate) fn note_late_crashes(&mut self, owner: NodeKey, has_crashed: &dyn Fn(&str) -> bool) {
-        let Some(InstanceRemovals { pending, recent }) = &mut self.removals else { return };
-        let is_listed = |removed: &RemovedInstance| {
-            removed.node.key() == owner && has_crashed(removed.instance.record.id())
+    pub(crate) fn note_late_crashes(
+        &mut self,
+        owner: NodeKey,
+        cause_of: &dyn Fn(&str) -> Option<CrashCause>,
+    ) {
+        let Some(InstanceRemovals { pending, recent, .. }) = &mut self.removals else { return };
+        let crash_of = |removed: &RemovedInstance| {
+            if removed.node.key() == owner { cause_of(removed.instance.record.id()) } else { None }
         };
-        while let Some(position) = recent.iter().position(is_listed) {
+        while let Some(position) = recent.iter().position(|removed| crash_of(removed).is_some()) {
             pending.extend(recent.remove(position));
         }
-        for removed in pending.iter_mut().filter(|removed| is_listed(removed)) {
-            removed.loss = Some(InstanceLoss::Crashed);
-            self.dirty = true;
+        for removed in pending {
+            if let Some(cause) = crash_of(removed) {
+                removed.loss = Some(InstanceLoss::Crashed(cause));
+                self.dirty = true;
+            }
+        }
+    }
+
+    /// Forgets what each service had lost by the time at which it was dismissed.
+    pub(crate) fn dismiss(&mut self, dismissed_ms: &dyn Fn(&str) -> Option<u64>) {
+        let is_over = |service: &str, since_ms: u64| {
+            dismissed_ms(service).is_some_and(|at| since_ms <= at.saturating_add(DISMISSAL_SLACK_MS))
+        };
+        self.end_crashes(is_over);
+        self.end_losses(is_over);
+    }
+
+    pub(super) fn note_addition(&mut self, service: &Folded, instance: &Instance) {
+        let Some(removals) = &mut self.removals else { return };
+        // A crash list that names this ID later is about this instance.
+        removals.recent.retain(|removed| {
+            removed.instance.node != instance.node || removed.instance.record.id() != instance.record.id()
+        });
+        if self.next.catalog_state().is_ready() {
+            removals.turnover.note_added(service, instance, self.unix_ms);
+        }
+    }
+
+    /// Call this before the TTL of the `instance` on the node `name` is shown as expired.
+    pub(super) fn note_expiry(&mut self, name: &Folded, instance: Option<&str>) {
+        let (Some(removals), Some(node)) = (&mut self.removals, self.next.nodes.get(name)) else { return };
+        let Some(instance) = instance.and_then(|id| node.instances.get(id)) else { return };
+        if instance.is_established() {
+            let is_drained = node.instance_health(instance) == Health::Maintenance;
+            removals.expired.push(InstanceEnd {
+                service: fold(instance.record.name()),
+                node: node.record.name.clone(),
+                id: instance.record.id().to_owned(),
+                kind: if is_drained { EndKind::Stop } else { EndKind::Crash(CrashCause::NoHeartbeat) },
+            });
         }
     }
 
@@ -153,6 +219,9 @@ impl ViewBuilder {
             instance: Arc::clone(instance),
             node: node.record.name.clone(),
             was_last: self.next.size_of(service) == 1,
+            was_drained: node.instance_health(instance) == Health::Maintenance,
+            was_new: removals.turnover.note_removed(service, instance, self.unix_ms),
+            is_late: false,
             loss: has_timed_out.then_some(InstanceLoss::StayedCritical),
         });
     }
@@ -167,16 +236,22 @@ impl ViewBuilder {
     }
 
     /// Call this when the standings of the services are up to date.
-    pub(super) fn update_vanished(&mut self, published: &View) {
+    pub(super) fn update_vanished(&mut self, recounted: &[Folded], published: &View) {
         let Some(mut removals) = self.removals.take() else { return };
+        let mut ends = std::mem::take(&mut removals.expired);
         for removed in std::mem::take(&mut removals.pending) {
+            let loss = self.loss_of(&removed, published);
+            ends.extend(self.end_of(&removed, loss));
             let remaining = self.next.services.get(&removed.service);
             let is_gone = removed.was_last && remaining.is_none();
             let lowest = remaining.and_then(|service| service.standings.lowest_priority());
             if lowest.is_some_and(|lowest| lowest <= removed.instance.record.priority()) {
+                if loss.is_none() {
+                    removals.keep_as_recent(removed);
+                }
                 continue;
             }
-            if let Some(loss) = self.loss_of(&removed, published) {
+            if let Some(loss) = loss {
                 self.add_lost_primary(&removed);
                 if is_gone {
                     self.add_vanished(&removed, loss);
@@ -188,10 +263,42 @@ impl ViewBuilder {
                 self.forget_lost_primary(&removed.service);
             }
             removals.recent.retain(|earlier| earlier.service != removed.service);
-            removals.recent.truncate(RECENT_MAX - 1);
-            removals.recent.push_front(removed);
+            removals.keep_as_recent(removed);
         }
         self.removals = Some(removals);
+        self.update_shortfalls(ends, recounted, published);
+    }
+
+    /// What a removal means for the number of instances that its service needs.
+    fn end_of(&self, removed: &RemovedInstance, loss: Option<InstanceLoss>) -> Option<InstanceEnd> {
+        let RemovedInstance { service, instance, .. } = removed;
+        let is_failed_deployment =
+            || removed.was_new && self.next.established_on(&instance.node, service) > 0;
+        let kind = match loss {
+            None if !instance.is_established() => EndKind::CleanUp,
+            Some(_) if !instance.is_established() => return None,
+            Some(InstanceLoss::Crashed(cause)) if !removed.was_drained && !is_failed_deployment() => {
+                if removed.is_late {
+                    EndKind::LateCrash(cause)
+                } else {
+                    EndKind::Crash(cause)
+                }
+            }
+            _ if removed.is_late => return None,
+            _ => EndKind::Stop,
+        };
+        // This agent is exiting, or a new attempt has failed before it could replace the crash.
+        let is_exit = removed.node.key() == self.next.own && !self.next.nodes.contains_key(&*instance.node);
+        let is_failed_start = kind == EndKind::CleanUp && !instance.checks.values().any(Check::has_expired);
+        if is_exit || is_failed_start {
+            return None;
+        }
+        Some(InstanceEnd {
+            service: Folded::clone(service),
+            node: removed.node.clone(),
+            id: instance.record.id().to_owned(),
+            kind,
+        })
     }
 
     fn add_vanished(&mut self, last: &RemovedInstance, loss: InstanceLoss) {
@@ -248,12 +355,19 @@ impl ViewBuilder {
     pub(super) fn expire_vanished(&mut self) {
         let now = self.unix_ms;
         // The clock may have been set back.
-        let is_over = |since_unix_ms: u64| since_unix_ms.abs_diff(now) >= VANISHED_FOR_MS;
-        if self.next.lost_primaries.values().any(|lost| is_over(lost.since_unix_ms)) {
-            Arc::make_mut(&mut self.next.lost_primaries).retain(|_, lost| !is_over(lost.since_unix_ms));
+        let is_over = |_: &str, since_unix_ms: u64| since_unix_ms.abs_diff(now) >= VANISHED_FOR_MS;
+        self.end_crashes(is_over);
+        self.end_losses(is_over);
+        self.removals.iter_mut().for_each(|removals| removals.turnover.expire(now));
+    }
+
+    fn end_losses(&mut self, is_over: impl Fn(&str, u64) -> bool) {
+        if self.next.lost_primaries.iter().any(|(name, lost)| is_over(name, lost.since_unix_ms)) {
+            Arc::make_mut(&mut self.next.lost_primaries)
+                .retain(|name, lost| !is_over(name, lost.since_unix_ms));
             self.dirty = true;
         }
-        let over = self.next.vanished.iter().filter(|(_, service)| is_over(service.since_unix_ms));
+        let over = self.next.vanished.iter().filter(|(name, service)| is_over(name, service.since_unix_ms));
         for name in over.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.forget_vanished(&name);
         }

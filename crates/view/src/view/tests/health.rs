@@ -1,7 +1,7 @@
 //! The health of a service says what lookups return, and a single writer is returned only while it passes alone.
 
 use super::*;
-use crate::model::{CatalogState, PRIORITY_KEY, SINGLE_WRITER_KEY, ServiceHealth, Silence};
+use crate::model::{CatalogState, CrashCause, PRIORITY_KEY, SINGLE_WRITER_KEY, ServiceHealth, Silence};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use std::time::Duration;
@@ -311,9 +311,9 @@ fn late_crash_list_explains_only_the_latest_removals() {
         world.publish();
         world.no_service("n2", &name);
     }
-    world.builder.note_late_crashes(key("n3"), &|_| true);
+    world.builder.note_late_crashes(key("n3"), &|_| Some(CrashCause::Unknown));
     assert!(world.publish().vanished().is_empty());
-    world.builder.note_late_crashes(key("n2"), &|id| id != "69");
+    world.builder.note_late_crashes(key("n2"), &|id| (id != "69").then_some(CrashCause::Unknown));
     assert_eq!(world.publish().vanished().len(), 63);
     assert_eq!(
         report(&mut world, "68").unwrap(),
@@ -348,7 +348,11 @@ fn lowest_priority_marks_the_primaries_and_a_lost_primary_counts_for_an_hour() {
                 let cause = random.random_range(0..4);
                 match cause {
                     0 => world.builder.set_member(member(host, MemberStatus::Left)),
-                    1 => world.builder.remove_crashed(key(host), &InstanceId::new("a").unwrap()),
+                    1 => world.builder.remove_crashed(
+                        key(host),
+                        &InstanceId::new("a").unwrap(),
+                        CrashCause::Unknown,
+                    ),
                     _ => {}
                 }
                 world.no_service(host, "a");

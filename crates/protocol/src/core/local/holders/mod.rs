@@ -23,7 +23,7 @@ pub(super) use operator::{after_result, apply_to_held, dismiss};
 
 use super::{checks_of, files, may_have, ttl_of};
 use crate::model::{
-    CheckDefinition, CheckStatus, ClaimResponse, DismissalCause, FactTable, Holder, HolderClaim,
+    CheckDefinition, CheckStatus, ClaimResponse, CrashCause, DismissalCause, FactTable, Holder, HolderClaim,
     HolderCommand, HolderError, HolderPhase, HolderReceipt, HolderRole, HolderTraits, InstanceFacts,
     InstanceId, Instant, LocalState, ServiceDefinition, truncate_output,
 };
@@ -47,8 +47,8 @@ pub fn apply(state: &mut LocalState, command: &HolderCommand, now: Instant) -> R
     let mut after = state.clone();
     match command {
         HolderCommand::Claim(claim) => take_claim(&mut after, claim, now)?,
-        HolderCommand::Release(number) => release(&mut after, *number, false, now),
-        HolderCommand::Crash(number) => release(&mut after, *number, true, now),
+        HolderCommand::Release(number) => release(&mut after, *number, None, now),
+        HolderCommand::Crash(number, cause) => release(&mut after, *number, Some(*cause), now),
     }
     *state = after;
     Ok(())
@@ -322,11 +322,11 @@ fn displace(state: &mut LocalState, from: &InstanceId, to: &InstanceId, now: Ins
     rebuild(state, to, moved, now);
 }
 
-fn release(state: &mut LocalState, number: u64, has_crashed: bool, now: Instant) {
+fn release(state: &mut LocalState, number: u64, crash: Option<CrashCause>, now: Instant) {
     if let Some((id, facts, _)) = find(state, number) {
         let (id, mut facts) = (id.clone(), facts.clone());
         facts.holders.retain(|holder| holder.number != number);
         rebuild(state, &id, facts, now);
     }
-    state.fact_table_mut().add_released(number, has_crashed);
+    state.fact_table_mut().add_released(number, crash);
 }
