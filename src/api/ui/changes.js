@@ -116,12 +116,64 @@ export function describe(change) {
   if (!instance) return { ...event, kind: "member", subject: change.node };
   // When a host fails, all its instances change at the same time and with the same text.
   const text = name === "instance-registered" ? `registered, ${instance.status}` : said.text;
-  return { ...event, kind: "service", subject: instance.service.ID, service: instance.service.Service, text, group: `${change.node}\u0000${text}` };
+  return { ...event, kind: "service", subject: instance.service.ID, ids: [instance.service.ID], service: instance.service.Service, text, group: `${change.node}\u0000${text}` };
+}
+
+/** How long after a host's discovery its instances and checks still count as initial contents. */
+const CATCH_UP_MS = 3000;
+const ARRIVALS = ["member-joined", "member-found", "member-restarted"];
+
+/**
+ * Tells a view's initial contents from its events. A view starts empty, so its log reports everything that already existed
+ * as a change at the time of loading. The log does not mark those changes, so this class infers them, and errs towards
+ * omitting an event. Pass it every change, oldest first.
+ */
+export class InitialContents {
+  #agent;
+  /** The time of the oldest known change. The log may have dropped the discovery of a host, but not later than this. */
+  #oldestAt = null;
+  /** When the view loaded each host, by folded name; `null` for a host that really joined. */
+  #loadedAt = new Map();
+
+  /** `agent` is the status of the agent, or `null` for the view of a linked cluster. */
+  constructor(agent) {
+    this.#agent = agent;
+  }
+
+  includes({ at_unix_ms: at, event, node, member, instance, check }) {
+    this.#oldestAt ??= at;
+    if (!at) return true;
+    const key = fold(node);
+    if (ARRIVALS.includes(event)) {
+      const existed = this.#agent === null ? at - this.#oldestAt <= CATCH_UP_MS : member.generation <= this.#agent.generation;
+      if (existed || event !== "member-restarted") this.#loadedAt.set(key, existed ? at : null);
+      // A link carries hosts without services only on demand, so their arrival is no join.
+      return existed || (this.#agent === null && event !== "member-restarted");
+    }
+    if (event === "member-removed") this.#loadedAt.delete(key);
+    if (!instance && !check) return false;
+    const loadedAt = this.#loadedAt.has(key) ? this.#loadedAt.get(key) : this.#oldestAt;
+    // The agent loads its own registrations in one step.
+    const isLocal = this.#agent !== null && key === fold(this.#agent.node);
+    return loadedAt !== null && at - loadedAt <= (isLocal ? 0 : CATCH_UP_MS);
+  }
 }
 
 /** Whether `event` is the same change as `last`, of another instance. The list shows both as one line. */
 export function joins(event, last) {
   return Boolean(last) && event.group !== null && event.group === last.group && event.at - last.at < 500;
+}
+
+/** The line for `last` and an event that joins it. */
+export function merge(event, last) {
+  return { ...last, count: last.count + 1, index: event.index, ids: [...last.ids, ...event.ids] };
+}
+
+const PLURAL_VERBS = new Map([["is", "are"], ["was", "were"], ["has", "have"]]);
+
+/** What happened, in agreement with the number of its subject. */
+export function predicate({ text, count }) {
+  return count > 1 ? text.replace(/^\w+/, (verb) => PLURAL_VERBS.get(verb) ?? verb) : text;
 }
 
 /** The name of what changed, or the number of instances. */

@@ -1,7 +1,7 @@
 // The events of the whole cluster, with a search and a time range. They come from the agent's history. The live feed comes
 // from the stream of changes instead, so it also works for a linked cluster and with the history off.
 
-import { subject } from "./changes.js";
+import { predicate, subject } from "./changes.js";
 import { h, icon, refill, setAttribute, setText } from "./dom.js";
 import { EntryList, toneOf } from "./entries.js";
 import { count, fold, plural } from "./format.js";
@@ -115,7 +115,7 @@ export class Events {
   #entries() {
     if (!this.#isLive()) return this.#history.result?.toReversed() ?? null;
     if (!this.#store.hasEarlierEvents) return null;
-    return this.#store.events.map((event) => ({ ...event, event: event.name, at_unix_ms: event.at, subject: subject(event) }));
+    return this.#store.events.map((event) => ({ ...event, event: event.name, at_unix_ms: event.at, subject: subject(event), text: predicate(event) }));
   }
 
   /**

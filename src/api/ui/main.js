@@ -2,6 +2,7 @@
 
 import { Access } from "./access.js";
 import { cluster, forgetDenials, getIndexed, getJson, Refused } from "./api.js";
+import { InitialContents } from "./changes.js";
 import { Dependencies } from "./dependencies.js";
 import { setAttribute } from "./dom.js";
 import { Events } from "./events.js";
@@ -25,6 +26,7 @@ const PLACES_EVERY_MS = 10000;
  */
 const REST_AFTER_MS = 60000;
 const HISTORY = 300;
+const RETRY_MS = 2000;
 /** If the stream is behind the agent's status for longer than this, it is broken and is opened again. */
 const BEHIND_MAX_MS = 4000;
 /** Minimum time between two requests for the routing while changes continue. */
@@ -54,6 +56,7 @@ let stream = null;
 let focused = null;
 let shown = null;
 let running = 0;
+let snapshotCount = 0;
 let naming = null;
 let hiddenSince = null;
 let behindSince = null;
@@ -161,7 +164,7 @@ async function start() {
     if (run !== running) return;
     failed(error);
     if (access.isOpen) return;
-    setTimeout(() => run === running && start(), 2000);
+    setTimeout(() => run === running && start(), RETRY_MS);
     return;
   }
   pollStatus(run);
@@ -228,13 +231,21 @@ async function refreshRouting() {
   routing = "idle";
 }
 
+/** Requests the changes before a snapshot, until that succeeds or a newer snapshot arrives. */
 async function takeHistory(upTo) {
-  try {
-    const { changes } = await getJson(`/v1/shoal/changes?limit=${HISTORY}`);
-    store.takeHistory(changes, upTo);
-  } catch {
-    // Without the history, the list starts when the page was opened.
-    store.takeHistory([], upTo);
+  snapshotCount += 1;
+  const [run, snapshot] = [running, snapshotCount];
+  const isCurrent = () => run === running && snapshot === snapshotCount;
+  store.awaitHistory();
+  while (isCurrent()) {
+    try {
+      // The polled status may still be from before a restart of the agent.
+      const [{ changes }, status] = await Promise.all([getJson(`/v1/shoal/changes?limit=${HISTORY}`), getJson("/v1/shoal/status")]);
+      if (isCurrent()) store.takeHistory(changes, upTo, new InitialContents(cluster() === null ? status : null));
+      return;
+    } catch {
+      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    }
   }
 }
 

@@ -1,7 +1,7 @@
 // The data of the page: members, instances, checks, the latest events and metrics. Its size is limited. Listeners are
 // notified of changes at most once per frame.
 
-import { describe, joins, readCheck, readInstance, readMap, readMember } from "./changes.js";
+import { describe, joins, merge, readCheck, readInstance, readMap, readMember } from "./changes.js";
 import { fold } from "./format.js";
 
 /** Maximum number of events. A further one replaces the oldest. */
@@ -76,6 +76,9 @@ export class Store {
   doubt = "not connected";
   /** Whether the linked cluster on view has stopped responding. */
   isLinkSilent = false;
+  /** Changes that wait for `takeHistory`, which decides whether they are events; `null` if it is not awaited. */
+  #heldChanges = null;
+  #initialContents = null;
   #listeners = new Set();
   #dirty = new Set();
   #timer = null;
@@ -161,28 +164,45 @@ export class Store {
   /** Applies a change from the main stream. Returns the event for it, or `null`. */
   takeChange(change) {
     this.last = change.index;
-    const event = describe(change);
+    const event = this.#heldChanges === null ? this.#eventOf(change) : null;
     if (event) this.#pushEvent(event);
+    this.#heldChanges?.push(change);
+    if (this.#heldChanges?.length > EVENTS_MAX) this.#heldChanges.shift();
     const ofInstance = change.instance || change.check?.service_id;
     if (!(this.large && ofInstance)) this.apply(change);
     return event;
   }
 
-  /** Adds events from before the newest snapshot. They do not change the tables. */
-  takeHistory(changes, upTo) {
+  #eventOf(change) {
+    return this.#initialContents?.includes(change) ? null : describe(change);
+  }
+
+  /** Holds back events until the next call of `takeHistory`. The tables still follow every change. */
+  awaitHistory() {
+    this.#heldChanges = [];
+  }
+
+  /** Adds events from before the newest snapshot, except for the view's `initialContents`. They do not change the tables. */
+  takeHistory(changes, upTo, initialContents = null) {
+    this.#initialContents = initialContents;
     const known = this.events.reduce((most, event) => Math.max(most, event.index), 0);
     const floor = known > upTo ? 0 : known;
     const told = [];
-    for (const change of changes) {
-      const event = describe(change);
-      if (!event || change.index > upTo || change.index <= floor) continue;
+    for (const change of changes.filter(({ index }) => index <= upTo)) {
+      const event = this.#eventOf(change);
+      if (!event || change.index <= floor) continue;
       const last = told[told.length - 1];
-      if (joins(event, last)) told[told.length - 1] = { ...last, count: last.count + 1, index: event.index };
+      if (joins(event, last)) told[told.length - 1] = merge(event, last);
       else told.push(event);
     }
     const seen = new Set(this.events.map((event) => event.index));
     const all = [...this.events, ...told.filter((event) => !seen.has(event.index))];
     this.events = all.sort((a, b) => b.index - a.index).slice(0, EVENTS_MAX);
+    for (const change of this.#heldChanges ?? []) {
+      const event = this.#eventOf(change);
+      if (event) this.#pushEvent(event);
+    }
+    this.#heldChanges = null;
     this.hasEarlierEvents = true;
     this.changed("events");
   }
@@ -321,7 +341,7 @@ export class Store {
   #pushEvent(event) {
     const newest = this.events[0];
     if (joins(event, newest)) {
-      this.events[0] = { ...newest, count: newest.count + 1, index: event.index };
+      this.events[0] = merge(event, newest);
     } else {
       this.events.unshift(event);
       this.eventCount += 1;

@@ -1,7 +1,7 @@
 // The tiles above every view, which answer an operator's first questions: what is down, what is degraded, which hosts are
 // to blame, and what changed last. While the agent's view is in doubt, they name known problems but give no all-clear.
 
-import { subject } from "./changes.js";
+import { predicate, subject } from "./changes.js";
 import { h, icon, refill } from "./dom.js";
 import { byName, count, fold, since } from "./format.js";
 import { unhealthyServices } from "./health.js";
@@ -140,7 +140,7 @@ function instanceTile(store) {
  */
 function changeTile(store) {
   const [event] = store.events;
-  return [event ? { text: `${since(event.at)} ${subject(event)} ${event.text}`, href: "#/events" } : { text: "–" }];
+  return [event ? { text: `${since(event.at)} ${subject(event)} ${predicate(event)}`, href: "#/events" } : { text: "–" }];
 }
 
 /** @param {TilePart} part */
