@@ -23,26 +23,20 @@ export function setToken(text) {
   }
 }
 
-const CLUSTER_KEY = "shoal-cluster";
 /** Reads that can be about a linked cluster. */
 const OF_CLUSTERS = /^\/v1\/(catalog\/(?!datacenters)|health\/|coordinate\/|shoal\/(members|routing|services|troubles|watch|changes))/;
 
-/** The linked cluster that the page shows; `null` for the agent's own one. */
+/** The linked cluster that the page shows; `null` for the agent's own one. It precedes the `#`, so every link keeps it. */
 export function cluster() {
-  try {
-    return sessionStorage.getItem(CLUSTER_KEY);
-  } catch {
-    return null;
-  }
+  return new URLSearchParams(location.search).get("dc") || null;
 }
 
-export function setCluster(name) {
-  try {
-    if (name === null) sessionStorage.removeItem(CLUSTER_KEY);
-    else sessionStorage.setItem(CLUSTER_KEY, name);
-  } catch {
-    // Without storage, the page shows the agent's own cluster.
-  }
+/** The URL of the current view in another cluster. */
+export function urlOfCluster(name) {
+  const url = new URL(location.href);
+  if (name === null) url.searchParams.delete("dc");
+  else url.searchParams.set("dc", name);
+  return url.href;
 }
 
 function located(path) {

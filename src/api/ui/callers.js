@@ -5,6 +5,7 @@ import { cluster, forgetDenials, getJson, Refused } from "./api.js";
 import { h, icon, refill, setText } from "./dom.js";
 import { byName, count, since } from "./format.js";
 import { link } from "./instances.js";
+import { selectFromUrl, setParameters } from "./range.js";
 import { Table } from "./table.js";
 
 /**
@@ -71,6 +72,8 @@ export class CallerSurvey {
   /** @type {string | null} */
   #path = null;
   #range = "";
+  /** @type {HTMLSelectElement} */
+  #rangeChoice = h("select", { "aria-label": "Period of the lookups" }, RANGES.map(([value, text]) => h("option", { value }, text)));
   /** @type {AbortController | null} */
   #pending = null;
   #onReport;
@@ -82,21 +85,19 @@ export class CallerSurvey {
   /** @param {(report: Report | null) => void} onReport */
   constructor(onReport) {
     this.#onReport = onReport;
-    /** @param {Event & { target: HTMLSelectElement }} event */
-    const change = (event) => {
-      this.#range = event.target.value;
-      this.#ask();
-    };
+    this.#rangeChoice.addEventListener("change", () => {
+      setParameters({ lookups: this.#rangeChoice.value });
+      this.open(this.#path);
+    });
     const askAgain = () => {
       forgetDenials();
       this.#ask();
     };
-    const options = RANGES.map(([value, text]) => h("option", { value, selected: value === this.#range }, text));
     /** @type {HTMLElement} */
     this.controls = h(
       "div",
       { class: "caller-controls" },
-      h("select", { "aria-label": "Period of the lookups", onchange: change }, options),
+      this.#rangeChoice,
       h("button", { type: "button", onclick: askAgain }, "Ask again"),
     );
     /** @type {HTMLElement} */
@@ -108,7 +109,9 @@ export class CallerSurvey {
    * @param {string | null} path
    */
   open(path) {
-    if (path === this.#path) return;
+    selectFromUrl(this.#rangeChoice, "lookups");
+    if (path === this.#path && this.#rangeChoice.value === this.#range) return;
+    this.#range = this.#rangeChoice.value;
     this.#path = path;
     this.#ask();
   }
@@ -177,6 +180,7 @@ export class ServiceCallers {
     /** @param {Caller} it */
     key: (it) => JSON.stringify([it.node, it.interface, it.cluster, it.address, it.uid, it.program, it.parent, it.caller_service]),
     order: "last",
+    sortParameter: "caller-sort",
     rowClass: undefined,
     empty: undefined,
   });

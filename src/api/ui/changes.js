@@ -1,6 +1,6 @@
 // Converts changes from the agent to objects for the tables and to texts for the list of events.
 
-import { endpoint, fold, plural, reason } from "./format.js";
+import { endpoint, fold, plural, reason, searchable } from "./format.js";
 
 const TONES = {
   passing: "good",
@@ -64,13 +64,13 @@ export function readInstance(raw) {
   };
   const meta = [...instance.meta].map(([key, value]) => `${key}=${value}`);
   const words = [instance.service, instance.id, instance.node, endpoint(instance.address, instance.port), instance.zone];
-  instance.words = fold([...words, ...instance.tags, ...meta].join("\n"));
+  instance.words = searchable([...words, ...instance.tags, ...meta].join("\n"));
   return instance;
 }
 
 export function readMember(raw) {
   const tags = Object.entries(raw.tags ?? {}).map(([key, value]) => `${key}=${value}`);
-  return { ...raw, tags: readMap(raw.tags), in_use: readMap(raw.in_use), key: fold(raw.name), words: fold([raw.name, raw.address, raw.status, ...tags].join("\n")) };
+  return { ...raw, tags: readMap(raw.tags), in_use: readMap(raw.in_use), key: fold(raw.name), words: searchable([raw.name, raw.address, raw.status, ...tags].join("\n")) };
 }
 
 /** The tones of events that their status does not give. */

@@ -4,10 +4,11 @@
 import { CallerSurvey } from "./callers.js";
 import { DependencyDiagram } from "./diagram.js";
 import { h, setText } from "./dom.js";
-import { byName, count, fold, plural, since } from "./format.js";
+import { byName, count, hasWords, plural, searchable, searchWords, since } from "./format.js";
 import { DependencyGraph, source, target, vertexOf } from "./graph.js";
 import { ImpactList } from "./impact.js";
 import { link } from "./instances.js";
+import { parameter, setParameters } from "./range.js";
 import { Table } from "./table.js";
 
 /** @import { Column, Coverage } from "./callers.js" */
@@ -53,7 +54,7 @@ export class Dependencies {
   #diagram = new DependencyDiagram();
   #impact;
   #search = h("input", { type: "search", id: "dependency-search", "aria-label": "Search", placeholder: "Search for a service or host", autocomplete: "off", spellcheck: "false" });
-  #unfold = h("input", { type: "checkbox", id: "dependency-broad", onchange: () => this.#show() });
+  #unfold = h("input", { type: "checkbox", id: "dependency-broad", onchange: () => this.#onSearch() });
   #unfoldText = h("span", {});
   #unfoldChoice = h("label", { class: "choice" }, this.#unfold, this.#unfoldText);
   #instead = h("p", { class: "empty" });
@@ -72,10 +73,7 @@ export class Dependencies {
   constructor(store) {
     this.#store = store;
     this.#impact = new ImpactList(store);
-    this.#search.addEventListener("input", () => {
-      this.#table.reset();
-      this.#show();
-    });
+    this.#search.addEventListener("input", () => this.#onSearch());
     phone.addEventListener("change", () => this.#show());
     const tools = h("div", { class: "tools", role: "search", "aria-label": "Dependencies" }, h("h2", { tabindex: "-1" }, "Who depends on what"), this.#unfoldChoice, this.#search, this.#survey.controls);
     const panes = h("div", { class: "dependency-panes" }, h("div", { class: "dependency-map" }, this.#diagram.element, this.#instead), this.#impact.element);
@@ -90,6 +88,8 @@ export class Dependencies {
    * @param {boolean} focus
    */
   open([kind, name], focus) {
+    this.#search.value = parameter("q");
+    this.#unfold.checked = parameter("proxies") !== "";
     this.#selected = name === undefined ? null : vertexOf(kind, name);
     if (focus && this.#edges === null) this.element.querySelector("h2")?.focus();
     this.#survey.open("/v1/shoal/callers/graph?");
@@ -106,8 +106,10 @@ export class Dependencies {
     if (topics.has("services") && this.#edges !== null) this.#showHealth();
   }
 
-  #query() {
-    return fold(this.#search.value.trim());
+  #onSearch() {
+    setParameters({ q: this.#search.value, proxies: this.#unfold.checked ? 1 : null });
+    this.#table.reset();
+    this.#show();
   }
 
   #show() {
@@ -118,13 +120,13 @@ export class Dependencies {
     if (this.#edges === null) return;
     this.#folded = this.#unfold.checked ? [] : broad;
     this.#graph = new DependencyGraph(this.#edges.filter((edge) => this.#unfold.checked || !edge.broad));
-    const query = this.#query();
-    const matches = this.#graph.edges.filter((edge) => fold(edge.from).includes(query) || edge.service.includes(query));
-    const empty = `No ${query === "" ? "" : "matching "}lookup is known${this.#folded.length > 0 ? ", not counting proxies and monitors" : ""}.`;
+    const words = searchWords(this.#search.value);
+    const matches = this.#graph.edges.filter((edge) => hasWords(searchable(`${edge.from} ${edge.service}`), words));
+    const empty = `No ${words.length === 0 ? "" : "matching "}lookup is known${this.#folded.length > 0 ? ", not counting proxies and monitors" : ""}.`;
     this.#table.setEmpty(empty);
     this.#table.show(matches);
     let drawn = new DependencyGraph(matches);
-    if (this.#selected !== null && (query !== "" || isTooLarge(drawn))) drawn = this.#around(this.#selected);
+    if (this.#selected !== null && (words.length > 0 || isTooLarge(drawn))) drawn = this.#around(this.#selected);
     const isDrawable = drawn.edges.length > 0 && !isTooLarge(drawn);
     this.#diagram.element.hidden = !isDrawable;
     this.#instead.hidden = isDrawable;
@@ -144,7 +146,7 @@ export class Dependencies {
 
   #showHealth() {
     this.#diagram.restyle(this.#store, this.#graph, this.#selected);
-    if (this.#selected === null) this.#impact.showAll(this.#graph, this.#folded, this.#query());
+    if (this.#selected === null) this.#impact.showAll(this.#graph, this.#folded, searchWords(this.#search.value));
     else this.#impact.showOne(this.#graph, this.#folded, this.#selected);
   }
 }

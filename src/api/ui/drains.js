@@ -35,7 +35,7 @@ export class RemoteDrains {
   #store;
   /** @type {number | undefined} */
   #timer;
-  #table = new Table({ caption: "Remote drains", columns: COLUMNS, key: (/** @type {DrainRow} */ row) => row.id, order: "node", rowClass: undefined, empty: "" });
+  #table = new Table({ caption: "Remote drains", columns: COLUMNS, key: (/** @type {DrainRow} */ row) => row.id, order: "node", sortParameter: "drain-sort", rowClass: undefined, empty: "" });
   /** @type {HTMLElement} */
   element = h(
     "section",

@@ -4,9 +4,9 @@
 import { predicate, subject } from "./changes.js";
 import { h, icon, refill, setAttribute, setText } from "./dom.js";
 import { EntryList, toneOf } from "./entries.js";
-import { count, fold, plural } from "./format.js";
+import { count, hasWords, plural, searchable, searchWords } from "./format.js";
 import { ENTRIES_MAX, fetchEntries, HistoryQuery } from "./history.js";
-import { RangePicker } from "./range.js";
+import { parameter, RangePicker, setParameters } from "./range.js";
 import { EVENTS_MAX } from "./store.js";
 
 /** @import { Entry } from "./history.js" */
@@ -28,7 +28,7 @@ function kindOf({ event }) {
 
 export class Events {
   #store;
-  /** @type {{ entries: Entry[] | null, eventCount: number } | null} What the page had when the list was paused. */
+  /** @type {{ entries: Entry[] | null, untilMs: number, eventCount: number } | null} What the page had when the list was paused. */
   #paused = null;
   /** A folded line hides names, so a search needs every event. */
   #isFolded = true;
@@ -57,7 +57,7 @@ export class Events {
       h("div", { class: "tools", role: "search", "aria-label": "Events" }, field, this.#range.element, this.#pause),
       h(
         "fieldset",
-        { class: "choices", onchange: () => this.#show() },
+        { class: "choices", onchange: () => this.#onSearch() },
         h("legend", { class: "visually-hidden" }, "Show events of"),
         KINDS.map(([kind, text]) => h("label", { class: "choice" }, this.#kinds.get(kind), text)),
         h("label", { class: "choice" }, this.#onlyProblems, "Only problems"),
@@ -74,6 +74,10 @@ export class Events {
   open(_, focus) {
     if (focus) this.element.querySelector("h2")?.focus();
     this.#range.readUrl();
+    this.#search.value = parameter("q");
+    this.#isFolded = this.#search.value.trim() === "";
+    this.#onlyProblems.checked = parameter("problems") !== "";
+    for (const [kind, box] of this.#kinds) box.checked = !parameter("hide").split(",").includes(kind);
     this.#restart();
   }
 
@@ -100,15 +104,31 @@ export class Events {
   }
 
   #onSearch() {
+    const hidden = [...this.#kinds].filter(([, box]) => !box.checked).map(([kind]) => kind);
+    setParameters({ q: this.#search.value, hide: hidden.join(), problems: this.#onlyProblems.checked ? 1 : null });
     const wasFolded = this.#isFolded;
     this.#isFolded = this.#search.value.trim() === "";
-    if (wasFolded === this.#isFolded || this.#isLive()) this.#show();
-    else this.#restart();
+    if (wasFolded !== this.#isFolded && !this.#isLive()) {
+      // A pause continues with the new result, up to the same time.
+      if (this.#paused !== null) this.#paused.entries = null;
+      this.#history.restart();
+    }
+    this.#show();
   }
 
   #togglePause() {
-    this.#paused = this.#paused === null ? { entries: this.#entries(), eventCount: this.#store.eventCount } : null;
+    const entries = this.#entries();
+    const times = entries?.map((entry) => Math.max(entry.at_unix_ms, entry.until_unix_ms ?? 0)) ?? [Date.now()];
+    this.#paused = this.#paused === null ? { entries, untilMs: Math.max(0, ...times), eventCount: this.#store.eventCount } : null;
     this.#show();
+  }
+
+  /** @returns {Entry[] | null} The entries before the pause, or all without one. */
+  #visibleEntries() {
+    const paused = this.#paused;
+    if (paused === null) return this.#entries();
+    paused.entries ??= this.#entries()?.filter((entry) => entry.at_unix_ms <= paused.untilMs) ?? null;
+    return paused.entries;
   }
 
   /** @returns {Entry[] | null} Newest first; `null` while they are loading. */
@@ -125,8 +145,8 @@ export class Events {
   #matches(entry, words) {
     if (!this.#kinds.get(kindOf(entry)).checked) return false;
     if (this.#onlyProblems.checked && !["bad", "warn"].includes(toneOf(entry))) return false;
-    const text = fold([entry.subject, entry.service, entry.node, entry.event, entry.text, entry.detail, entry.by].join("\n"));
-    return words.every((word) => text.includes(word));
+    const text = searchable([entry.subject, entry.service, entry.node, entry.event, entry.text, entry.detail, entry.by].join("\n"));
+    return hasWords(text, words);
   }
 
   #show() {
@@ -136,13 +156,13 @@ export class Events {
     refill(this.#pause, `${isPaused} ${missed}`, () => [icon(isPaused ? "play" : "pause"), isPaused ? "Continue" : "Pause", missed > 0 && ` (${count(missed)} new)`]);
     this.#range.element.hidden = this.#history.isUnavailable;
     const problem = this.#range.choice === "live" ? null : this.#history.problem;
-    const entries = this.#paused?.entries ?? this.#entries();
+    const entries = this.#visibleEntries();
     if (entries === null) {
       setText(this.#found, "");
       this.#list.show([], problem ?? "Loading …");
       return;
     }
-    const words = fold(this.#search.value).split(/\s+/);
+    const words = searchWords(this.#search.value);
     const events = entries.filter(({ event }) => !COVERAGE_EVENTS.includes(event));
     const matches = new Set(events.filter((entry) => this.#matches(entry, words)));
     let found = `${matches.size < events.length ? `${count(matches.size)} of ` : ""}${plural(events.length, "event")}`;

@@ -106,6 +106,21 @@ export function fold(name) {
   return String(name).toLowerCase();
 }
 
+/** The form of a text in which searches look: without case and accents. */
+export function searchable(text) {
+  return fold(text).normalize("NFD").replace(/[\u0300-\u036f]/g, "");
+}
+
+/** The words of a search. */
+export function searchWords(query) {
+  return searchable(query).split(/\s+/).filter((word) => word !== "");
+}
+
+/** Whether a `searchable` text contains all of the `searchWords`. */
+export function hasWords(text, words) {
+  return words.every((word) => text.includes(word));
+}
+
 /** An address with its port, in the notation of URLs. */
 export function endpoint(address, port) {
   if (!address) return port ? `:${port}` : "–";

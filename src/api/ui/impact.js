@@ -2,7 +2,7 @@
 // depends on the selected one.
 
 import { h, icon, refill } from "./dom.js";
-import { byName, count, fold, plural } from "./format.js";
+import { byName, count, hasWords, plural, searchable } from "./format.js";
 import { source, target, vertexHealth, vertexOf } from "./graph.js";
 import { link } from "./instances.js";
 import { severity } from "./store.js";
@@ -45,13 +45,13 @@ export class ImpactList {
   /**
    * @param {DependencyGraph} graph
    * @param {Edge[]} folded
-   * @param {string} query
+   * @param {string[]} words
    */
-  showAll(graph, folded, query) {
+  showAll(graph, folded, words) {
     const registered = [...this.#store.services.values()].map(({ name }) => vertexOf("service", name));
     const vertices = new Map([...graph.vertices.values(), ...registered].map((vertex) => [vertex.key, vertex]));
     const proxied = new Set(folded.map((edge) => target(edge).key));
-    const rows = [...vertices.values()].filter(({ kind, name }) => kind !== "host" && fold(name).includes(query)).map((vertex) => this.#row(vertex));
+    const rows = [...vertices.values()].filter(({ kind, name }) => kind !== "host" && hasWords(searchable(name), words)).map((vertex) => this.#row(vertex));
     rows.sort((a, b) => severity(b.status) - severity(a.status) || byName(a.name, b.name));
     for (const row of rows.slice(0, ROWS_MAX)) {
       const { size } = graph.dependents(row);

@@ -5,6 +5,7 @@ import { h, icon, keyed, refill, setAttribute, setText, svg } from "./dom.js";
 import { byName, fold, plural, shortTime } from "./format.js";
 import { badge } from "./header.js";
 import { distance, project } from "./projection.js";
+import { withParameters } from "./range.js";
 import { Table } from "./table.js";
 
 const MARGIN = 64;
@@ -93,7 +94,7 @@ export class NetworkMap {
     new ResizeObserver(() => this.#measure()).observe(this.#frame);
     this.#picture.addEventListener("click", (event) => {
       const name = event.target.closest("[data-name]")?.getAttribute("data-name");
-      if (name) location.hash = `#/latency/${encodeURIComponent(name)}`;
+      if (name) location.hash = withParameters(`#/latency/${encodeURIComponent(name)}`);
     });
   }
 

@@ -1,7 +1,7 @@
 // Linked clusters: the choice of the cluster that the page shows, and the table of links.
 
-import { cluster, getJson, setCluster } from "./api.js";
-import { h } from "./dom.js";
+import { cluster, getJson, urlOfCluster } from "./api.js";
+import { h, refill } from "./dom.js";
 import { bytes, byName, count, shortTime, since } from "./format.js";
 import { badge } from "./header.js";
 import { Table } from "./table.js";
@@ -13,20 +13,18 @@ export async function offerClusters() {
   const choice = document.getElementById("cluster-choice");
   const names = await getJson("/v1/catalog/datacenters");
   const [own] = names;
+  if (cluster() === own) location.replace(urlOfCluster(null));
+  // An unknown cluster stays selected, because its link may be about to return.
+  if (cluster() !== null && !names.includes(cluster())) names.push(cluster());
   const isLinked = names.length > 1;
   document.getElementById("tab-links").hidden = !isLinked;
   choice.hidden = !isLinked;
-  if (cluster() !== null && !names.includes(cluster())) setCluster(null);
   // Metrics describe the agent and its own cluster.
   document.getElementById("tab-metrics").hidden = cluster() !== null;
   if (cluster() !== null && document.querySelector("#tab-metrics[aria-current]")) location.hash = "#/services";
-  choice.replaceChildren(...names.map((name) => h("option", { value: name }, name === own ? `${name} (own)` : name)));
+  refill(choice, JSON.stringify(names), () => names.map((name) => h("option", { value: name }, name === own ? `${name} (own)` : name)));
   choice.value = cluster() ?? own;
-  choice.onchange = () => {
-    setCluster(choice.value === own ? null : choice.value);
-    // Everything on the page is about the cluster, so begin again.
-    location.reload();
-  };
+  choice.onchange = () => location.assign(urlOfCluster(choice.value === own ? null : choice.value));
 }
 
 /** Whether the page shows a linked cluster that does not respond. */

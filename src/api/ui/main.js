@@ -11,6 +11,7 @@ import { Header } from "./header.js";
 import { isLinkSilent, Links, offerClusters } from "./links.js";
 import { NetworkMap } from "./latency.js";
 import { Members } from "./members.js";
+import { withParameters } from "./range.js";
 import { Refusals } from "./refusals.js";
 import { Services } from "./services.js";
 import { INSTANCES_MAX, Store } from "./store.js";
@@ -102,6 +103,14 @@ function route(byReader) {
 }
 
 addEventListener("hashchange", () => route(true));
+
+// Links within a view keep its parameters. The summary and the tabs are outside, so no old search hides what they lead to.
+main.addEventListener("click", (event) => {
+  const hash = event.target.closest("a")?.getAttribute("href");
+  if (!hash || event.defaultPrevented || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
+  event.preventDefault();
+  location.hash = withParameters(hash);
+});
 
 /** `/` moves to the search field. Esc leaves it, or closes the details. */
 addEventListener("keydown", (event) => {

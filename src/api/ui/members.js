@@ -2,9 +2,10 @@
 
 import { h, icon, refill, setAttribute, setText } from "./dom.js";
 import { RemoteDrains } from "./drains.js";
-import { byName, clock, count, date, fold, plural, shortTime, since } from "./format.js";
+import { byName, clock, count, date, fold, hasWords, plural, searchWords, shortTime, since } from "./format.js";
 import { badge } from "./header.js";
 import { checkItem, columns, isDrained, nodeChecks, pairs } from "./instances.js";
+import { parameter, selectFromUrl, setParameters } from "./range.js";
 import { severity, tally } from "./store.js";
 import { Table } from "./table.js";
 import { Timeline } from "./timeline.js";
@@ -36,8 +37,8 @@ function stateBadge(member) {
 
 export class Members {
   #store;
-  #query = "";
-  #state = "";
+  #search = h("input", { type: "search", id: "member-search", placeholder: "Name, address, tag", autocomplete: "off", spellcheck: "false", oninput: () => this.#onSearch() });
+  #state = h("select", { id: "member-state", onchange: () => this.#onSearch() }, h("option", { value: "" }, "All"), STATES.map((value) => h("option", { value }, value)));
   #chosen = null;
   #table;
   #instances;
@@ -66,31 +67,9 @@ export class Members {
       key: (instance) => instance.key,
       order: "status",
       rowClass: (instance) => `is-${instance.status}`,
+      sortParameter: "instance-sort",
       empty: "Nothing is registered here.",
     });
-    const search = h("input", {
-      type: "search",
-      id: "member-search",
-      placeholder: "Name, address, tag",
-      autocomplete: "off",
-      spellcheck: "false",
-      oninput: (event) => {
-        this.#query = fold(event.target.value.trim());
-        this.#restart();
-      },
-    });
-    const state = h(
-      "select",
-      {
-        id: "member-state",
-        onchange: (event) => {
-          this.#state = event.target.value;
-          this.#restart();
-        },
-      },
-      h("option", { value: "" }, "All"),
-      STATES.map((value) => h("option", { value }, value)),
-    );
     this.#detail.append(this.#heading, this.#facts, this.#services, this.#instances.element, this.timeline.element);
     this.element = h(
       "div",
@@ -102,8 +81,8 @@ export class Members {
         h(
           "div",
           { class: "tools", role: "search", "aria-label": "Members" },
-          h("div", { class: "field" }, h("label", { for: "member-search" }, "Search"), search),
-          h("div", { class: "field" }, h("label", { for: "member-state" }, "State"), state),
+          h("div", { class: "field" }, h("label", { for: "member-search" }, "Search"), this.#search),
+          h("div", { class: "field" }, h("label", { for: "member-state" }, "State"), this.#state),
         ),
         this.#found,
         this.#table.element,
@@ -165,12 +144,15 @@ export class Members {
     return this.#chosen !== null && fold(this.#chosen) === member.key;
   }
 
-  #restart() {
+  #onSearch() {
+    setParameters({ q: this.#search.value, state: this.#state.value });
     this.#table.reset();
     this.#show();
   }
 
   open([name], focus) {
+    this.#search.value = parameter("q");
+    selectFromUrl(this.#state, "state");
     this.#chosen = name ?? null;
     setAttribute(this.element, "data-open", name === undefined ? null : "");
     this.#instances.reset();
@@ -197,10 +179,11 @@ export class Members {
       onNode.get(key).push(instance);
     }
     this.#tallies = new Map([...onNode].map(([key, list]) => [key, tally(list)]));
-    const isNarrowed = this.#query !== "" || this.#state !== "";
+    const words = searchWords(this.#search.value);
+    const isNarrowed = words.length > 0 || this.#state.value !== "";
     const states = (member) => ["", member.status, shownState(member), store.gone.has(member.key) && "gone"];
     const rows = [...store.members.values()].filter((member) =>
-      isNarrowed ? states(member).includes(this.#state) && member.words.includes(this.#query) : !store.gone.has(member.key),
+      isNarrowed ? states(member).includes(this.#state.value) && hasWords(member.words, words) : !store.gone.has(member.key),
     );
     const all = store.members.size;
     const folded = `${plural(rows.length, "member")}, and ${count(store.gone.size)} that are gone (see State)`;

@@ -40,6 +40,7 @@ export class Moment {
     /** @param {PastInstance} row */
     key: (row) => JSON.stringify([row.node, row.id]),
     order: "returned",
+    sortParameter: "moment-sort",
     rowClass: undefined,
     empty: "The agent knew of no instance.",
   });

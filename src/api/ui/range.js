@@ -1,4 +1,5 @@
-// The time range of a view: a period that ends now, or two fixed times. The URL has it, so that a link shows the same.
+// The parameters of a view, and the picker for its time range: a period that ends now, or two fixed times. Searches, filters,
+// sort orders and ranges live in the URL, after the view's path, so that a link or a reload shows the same.
 
 import { h } from "./dom.js";
 import { clock, date } from "./format.js";
@@ -35,25 +36,57 @@ function parameters() {
 }
 
 /**
+ * The text of a parameter of the URL, which is empty if the parameter is absent.
+ * @param {string} name
+ */
+export function parameter(name) {
+  return parameters().get(name) ?? "";
+}
+
+/**
+ * Selects the option that a parameter names, or else the one with the empty value.
+ * @param {HTMLSelectElement} select
+ * @param {string} name
+ */
+export function selectFromUrl(select, name) {
+  select.value = parameter(name);
+  if (select.selectedIndex < 0) select.value = "";
+}
+
+/**
+ * Adds the current parameters to a link within the same view. Fixed times stay only with their service or member.
+ * @param {string} hash
+ */
+export function withParameters(hash) {
+  const [, view, subject] = location.hash.split("?")[0].split("/");
+  const [, nextView, nextSubject] = hash.split("/");
+  if (hash.includes("?") || nextView !== view) return hash;
+  const query = parameters();
+  for (const name of nextSubject === subject ? [] : ["from", "to", "at"]) query.delete(name);
+  return query.size > 0 ? `${hash}?${query}` : hash;
+}
+
+/**
  * The time in a parameter of the URL, or `null` if it has no valid one.
  * @param {string} name
  */
 export function timeParameter(name) {
-  const text = parameters().get(name) ?? "";
+  const text = parameter(name);
   return /^[1-9]\d{12}$/.test(text) ? Number(text) : null;
 }
 
 /**
- * Sets parameters of the URL without navigating. `null` removes one.
+ * Sets parameters of the URL without navigating. `null` or an empty text removes one.
  * @param {Record<string, string | number | null>} values
  */
 export function setParameters(values) {
   const query = parameters();
   for (const [name, value] of Object.entries(values)) {
-    if (value === null) query.delete(name);
+    if (value === null || value === "") query.delete(name);
     else query.set(name, String(value));
   }
-  history.replaceState(null, "", location.hash.split("?")[0] + (query.size > 0 ? `?${query}` : ""));
+  const path = location.hash.split("?")[0] || "#/services";
+  history.replaceState(null, "", path + (query.size > 0 ? `?${query}` : ""));
 }
 
 export class RangePicker {
@@ -103,14 +136,14 @@ export class RangePicker {
     return this.#fixed ?? { from: Math.max(EARLIEST_MS, now - minutes * MINUTE_MS), to: now };
   }
 
-  /** Takes the range from the URL. A period stays if the URL has none. Returns whether the range has changed. */
+  /** Takes the range from the URL. Returns whether the range has changed. */
   readUrl() {
     const before = JSON.stringify(this.query);
     const from = timeParameter("from");
     const to = timeParameter("to");
     const period = parameters().get("range");
     this.#fixed = from !== null && to !== null && from < to ? { from, to } : null;
-    this.#period = [...this.#select.options].find(({ value }) => value === period && value !== "custom")?.value ?? this.#period;
+    this.#period = [...this.#select.options].find(({ value }) => value === period && value !== "custom")?.value ?? this.#initial;
     this.#writeUrl();
     this.#show();
     return before !== JSON.stringify(this.query);

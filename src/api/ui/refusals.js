@@ -84,6 +84,7 @@ export class Refusals {
    */
   open(_path, focus) {
     this.#isOpen = true;
+    this.refresh();
     this.#showTab();
     if (focus) this.#heading.focus();
   }

@@ -2,10 +2,11 @@
 
 import { ServiceCallers } from "./callers.js";
 import { h, icon, keyed, refill, setAttribute, setText, svg } from "./dom.js";
-import { byName, count, fold, plural, reason, since } from "./format.js";
+import { byName, count, fold, hasWords, plural, reason, searchable, searchWords, since } from "./format.js";
 import { badge } from "./header.js";
 import { serviceHealth, unhealthyServices } from "./health.js";
 import { cardSignature, columns, instanceCard, link, nodeChecks, tags } from "./instances.js";
+import { parameter, selectFromUrl, setParameters } from "./range.js";
 import { severity, tally } from "./store.js";
 import { Table } from "./table.js";
 import { Timeline } from "./timeline.js";
@@ -91,8 +92,10 @@ function problemItem({ status, words, report }) {
 
 export class Services {
   #store;
-  #query = "";
+  #words = [];
   #filter = "";
+  #search = h("input", { type: "search", id: "service-search", placeholder: "Name, tag, node", autocomplete: "off", spellcheck: "false", oninput: () => this.#onSearch() });
+  #filterChoice = h("select", { id: "service-filter", onchange: () => this.#onSearch() }, FILTERS.map(([value, text]) => h("option", { value }, text)));
   #limit = PAGE;
   #chosen = null;
   #list = h("ul", { class: "service-list", onkeydown: (event) => this.#move(event) });
@@ -113,28 +116,6 @@ export class Services {
 
   constructor(store) {
     this.#store = store;
-    const search = h("input", {
-      type: "search",
-      id: "service-search",
-      placeholder: "Name, tag, node",
-      autocomplete: "off",
-      spellcheck: "false",
-      oninput: (event) => {
-        this.#query = fold(event.target.value.trim());
-        this.#restart();
-      },
-    });
-    const filter = h(
-      "select",
-      {
-        id: "service-filter",
-        onchange: (event) => {
-          this.#filter = event.target.value;
-          this.#restart();
-        },
-      },
-      FILTERS.map(([value, text]) => h("option", { value }, text)),
-    );
     this.#more = h("button", { type: "button", class: "more", onclick: () => {
       this.#limit += PAGE;
       this.#showList();
@@ -160,8 +141,8 @@ export class Services {
         h(
           "div",
           { class: "tools", role: "search", "aria-label": "Services" },
-          h("div", { class: "field" }, h("label", { for: "service-search" }, "Search"), search),
-          h("div", { class: "field" }, h("label", { for: "service-filter" }, "Status"), filter),
+          h("div", { class: "field" }, h("label", { for: "service-search" }, "Search"), this.#search),
+          h("div", { class: "field" }, h("label", { for: "service-filter" }, "Status"), this.#filterChoice),
         ),
         this.#found,
         this.#list,
@@ -188,7 +169,20 @@ export class Services {
     for (const link of links) setAttribute(link, "tabindex", link === stop ? 0 : -1);
   }
 
-  #restart() {
+  #readUrl() {
+    if (this.#search.value !== parameter("q")) this.#search.value = parameter("q");
+    selectFromUrl(this.#filterChoice, "status");
+    this.#words = searchWords(this.#search.value);
+    this.#filter = this.#filterChoice.value;
+  }
+
+  #isNarrowed() {
+    return this.#words.length > 0 || this.#filter !== "";
+  }
+
+  #onSearch() {
+    setParameters({ q: this.#search.value, status: this.#filterChoice.value });
+    this.#readUrl();
     this.#limit = PAGE;
     this.#attention.reset();
     this.#instances.reset();
@@ -198,6 +192,7 @@ export class Services {
   /** `parts` contains the service, then the node and the id of the open instance. */
   open(parts, focus) {
     const [service, node, id] = parts;
+    this.#readUrl();
     const before = this.#chosen?.service;
     const wasInList = this.#list.contains(document.activeElement);
     this.#chosen = service === undefined ? null : { service, node, id };
@@ -231,17 +226,17 @@ export class Services {
     const { status } = instance;
     const filtered =
       this.#filter === "" || status === this.#filter || (this.#filter === "attention" && (severity(status) >= 2 || this.#store.isAvoided(instance)));
-    return filtered && (this.#query === "" || instance.words.includes(this.#query));
+    return filtered && hasWords(instance.words, this.#words);
   }
 
   #rows() {
     const store = this.#store;
     const rowOf = (name, counts) => ({ key: fold(name), name, counts, health: serviceHealth(store, name) });
-    const isWanted = ({ name, health }) => fold(name).includes(this.#query) && ["", "attention", health.status].includes(this.#filter);
+    const isWanted = ({ name, health }) => hasWords(searchable(name), this.#words) && ["", "attention", health.status].includes(this.#filter);
     const vanished = unhealthyServices(store).filter(({ report }) => !store.services.has(fold(report.service)) && report.health === "vanished");
     const rows = vanished.map(({ report }) => rowOf(report.service, null)).filter(isWanted);
     if (store.large) {
-      for (const name of store.names.filter((name) => fold(name).includes(this.#query))) rows.push(rowOf(name, null));
+      for (const name of store.names.filter((name) => hasWords(searchable(name), this.#words))) rows.push(rowOf(name, null));
     } else {
       for (const { name, instances } of store.services.values()) {
         const row = rowOf(name, tally(store.present(instances)));
@@ -256,7 +251,7 @@ export class Services {
 
   /** A search also finds the instances of members that are gone. */
   #searched(instances) {
-    return this.#query === "" ? this.#store.present(instances) : [...instances.values()];
+    return this.#words.length === 0 ? this.#store.present(instances) : [...instances.values()];
   }
 
   #showList() {
@@ -267,7 +262,7 @@ export class Services {
     this.#more.hidden = rows.length <= this.#limit;
     setText(this.#more, `Show more of ${count(rows.length)}`);
     const all = this.#store.large ? this.#store.names.length : this.#store.services.size;
-    const narrowed = this.#query !== "" || this.#filter !== "";
+    const narrowed = this.#isNarrowed();
     // Announce the number of results only while the user searches.
     setAttribute(this.#found, "role", narrowed ? "status" : null);
     const isKnown = this.#store.large ? this.#store.hasNames : this.#store.ready;
@@ -348,7 +343,7 @@ export class Services {
 
   #showAttention() {
     const store = this.#store;
-    const narrowed = this.#query !== "" || this.#filter !== "";
+    const narrowed = this.#isNarrowed();
     const causes = narrowed ? [] : causesOf(store);
     // The instances below explain a degraded service.
     const problems = unhealthyServices(store).filter(({ report }) => !narrowed && report.health !== "degraded").sort(byUrgency);

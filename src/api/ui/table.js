@@ -3,6 +3,7 @@
 
 import { h, keyed, refill, setAttribute, setText } from "./dom.js";
 import { count } from "./format.js";
+import { parameter, setParameters } from "./range.js";
 
 const PAGE = 100;
 
@@ -10,13 +11,13 @@ const PAGE = 100;
  * Each of `columns` has the fields `id`, `label`, `value(row)` (a text that changes with the content of the cell),
  * `cell(row)` (nodes or text), `order(a, b)` (only if the column is sortable) and `class`. The cells of the first
  * column are row headers. The ARIA roles are explicit, because narrow screens display rows as blocks, which removes
- * the implicit ones.
+ * the implicit ones. The URL has the sort order in `sortParameter`, which must differ between the tables of a view.
  */
 export class Table {
   #columns;
   #key;
-  #order;
-  #reversed = false;
+  #defaultOrder;
+  #sortParameter;
   #page = 0;
   #rows = [];
   #body;
@@ -25,10 +26,11 @@ export class Table {
   #empty;
   #onRow;
 
-  constructor({ caption, columns, key, order, rowClass, empty }) {
+  constructor({ caption, columns, key, order, rowClass, empty, sortParameter = "sort" }) {
     this.#columns = columns;
     this.#key = key;
-    this.#order = order ?? columns.find((column) => column.order)?.id;
+    this.#sortParameter = sortParameter;
+    this.#defaultOrder = order ?? columns.find((column) => column.order)?.id;
     this.#onRow = rowClass ?? (() => "");
     this.#body = h("tbody", { role: "rowgroup" });
     const head = h("tr", { role: "row" }, columns.map((column) => this.#head(column)));
@@ -50,12 +52,18 @@ export class Table {
     );
   }
 
+  #sorting() {
+    const text = parameter(this.#sortParameter);
+    const column = this.#columns.find(({ id, order }) => order && [id, `-${id}`].includes(text));
+    return column ? { id: column.id, isReversed: text !== column.id } : { id: this.#defaultOrder, isReversed: false };
+  }
+
   #head(column) {
     const cell = h("th", { role: "columnheader", scope: "col", class: column.class });
     if (column.order) {
       const sort = () => {
-        this.#reversed = this.#order === column.id ? !this.#reversed : false;
-        this.#order = column.id;
+        const { id, isReversed } = this.#sorting();
+        setParameters({ [this.#sortParameter]: id === column.id && !isReversed ? `-${column.id}` : column.id });
         this.show(this.#rows);
       };
       cell.append(h("button", { type: "button", class: "sort", onclick: sort }, column.label));
@@ -90,11 +98,12 @@ export class Table {
 
   show(rows) {
     this.#rows = rows;
-    const column = this.#columns.find(({ id }) => id === this.#order);
-    const turn = this.#reversed ? -1 : 1;
+    const sorting = this.#sorting();
+    const column = this.#columns.find(({ id }) => id === sorting.id);
+    const turn = sorting.isReversed ? -1 : 1;
     const sorted = column ? [...rows].sort((a, b) => turn * column.order(a, b)) : rows;
     for (const [id, cell] of this.#heads) {
-      setAttribute(cell, "aria-sort", id !== this.#order ? null : this.#reversed ? "descending" : "ascending");
+      setAttribute(cell, "aria-sort", id !== sorting.id ? null : sorting.isReversed ? "descending" : "ascending");
     }
     const pages = Math.max(1, Math.ceil(sorted.length / PAGE));
     this.#page = Math.min(Math.max(0, this.#page), pages - 1);
