@@ -70,7 +70,7 @@ const ABOUT_CALLERS = /^\/v1\/shoal\/(callers|refusals)/;
  */
 const denials = new Map();
 
-/** Allows new attempts, after the user has entered a token or asked for one more try. */
+/** Allows new attempts, after the user has entered a token or asked for one more try, or the agent has restarted. */
 export function forgetDenials() {
   denials.clear();
 }

@@ -1,9 +1,9 @@
 // Who looks up a service: the list on a service's page, and the request that the map of dependencies shares with it.
-// Each request asks all members, so nothing here polls.
+// Each request asks all members, so nothing here polls. Only a failed request is repeated.
 
 import { cluster, forgetDenials, getJson, Refused } from "./api.js";
 import { h, icon, refill, setText } from "./dom.js";
-import { byName, count, since } from "./format.js";
+import { byName, count, plural, since } from "./format.js";
 import { link } from "./instances.js";
 import { selectFromUrl, setParameters } from "./range.js";
 import { Table } from "./table.js";
@@ -63,6 +63,9 @@ const RANGES = [
 /** A reader who only passes through a page causes no request. */
 const DELAY_MS = 250;
 const PATIENCE_MS = 30000;
+const RETRY_MS = 2000;
+/** The agent records most requests that it refuses, so they are repeated less often. */
+const REFUSED_RETRY_MS = 15000;
 
 /**
  * Requests a report about callers, and shows what it may have missed. `onReport` gets it, or `null` while there is none.
@@ -123,16 +126,23 @@ export class CallerSurvey {
     this.#show(null, "Asking all members …");
     if (this.#path === null) return;
     if (cluster() !== null) return this.#show(null, `Only an agent of ${cluster()} can ask the members there.`);
-    await new Promise((resolve) => setTimeout(resolve, DELAY_MS));
-    if (signal.aborted) return;
-    try {
-      const options = { patience: PATIENCE_MS, signal };
-      /** @type {Report} */
-      const report = await getJson(`${this.#path}since=${this.#range}`, options);
-      const answered = `${count(report.members_answered)} of ${count(report.members_asked)} live members answered at ${since(report.at_unix_ms)}`;
-      if (!signal.aborted) this.#show(report, `${answered}; the result is ${report.complete ? "complete" : "incomplete"}. ${report.caveat ?? ""}`);
-    } catch (error) {
-      if (!signal.aborted) this.#show(null, error instanceof Refused ? error.message : "The agent did not answer.");
+    let waitMs = DELAY_MS;
+    for (;;) {
+      await new Promise((resolve) => setTimeout(resolve, waitMs));
+      if (signal.aborted) return;
+      try {
+        const options = { patience: PATIENCE_MS, signal };
+        /** @type {Report} */
+        const report = await getJson(`${this.#path}since=${this.#range}`, options);
+        const answered = `${count(report.members_answered)} of ${plural(report.members_asked, "live member")} answered at ${since(report.at_unix_ms)}`;
+        if (!signal.aborted) this.#show(report, `${answered}; the result is ${report.complete ? "complete" : "incomplete"}. ${report.caveat ?? ""}`);
+        return;
+      } catch (error) {
+        if (signal.aborted) return;
+        this.#show(null, error instanceof Refused ? error.message : "The agent did not answer. Trying again …");
+        // api.js repeats a denial without a request, until a new token or a restart of the agent may have lifted it.
+        waitMs = error instanceof Refused && error.status !== 403 ? REFUSED_RETRY_MS : RETRY_MS;
+      }
     }
   }
 

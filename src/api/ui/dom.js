@@ -85,3 +85,34 @@ export function refill(element, signature, make) {
   element.filledWith = signature;
   element.replaceChildren(...content([make()]));
 }
+
+function adopt(old, fresh) {
+  if (old.nodeName !== fresh.nodeName || old.dataset?.key !== fresh.dataset?.key) {
+    old.replaceWith(fresh);
+  } else if (old.nodeType === Node.TEXT_NODE) {
+    if (old.data !== fresh.data) old.data = fresh.data;
+  } else {
+    for (const name of new Set([...old.getAttributeNames(), ...fresh.getAttributeNames()])) setAttribute(old, name, fresh.getAttribute(name));
+    adoptChildren(old, fresh);
+  }
+}
+
+function adoptChildren(parent, freshParent) {
+  const old = [...parent.childNodes];
+  const fresh = [...freshParent.childNodes];
+  for (const [at, child] of fresh.entries()) {
+    if (at < old.length) adopt(old[at], child);
+    else parent.append(child);
+  }
+  for (const child of old.slice(fresh.length)) child.remove();
+}
+
+/**
+ * Like `refill`, but changes the existing elements in place, so they keep their focus and scroll position. An element is
+ * replaced if its `data-key` differs. The content must have no event listeners.
+ */
+export function patch(element, signature, make) {
+  if (element.filledWith === signature) return;
+  element.filledWith = signature;
+  adoptChildren(element, h("div", {}, make()));
+}

@@ -153,6 +153,7 @@ export class HistoryQuery {
       if (signal.aborted) return;
       this.problem = error instanceof Refused ? `No history: ${error.message}.` : "The history could not be loaded.";
       this.isUnavailable = error instanceof Refused && error.status === HISTORY_OFF;
+      if (!(error instanceof Refused) || error.status === 403) this.refresh();
     }
     this.#onResult();
   }

@@ -170,7 +170,7 @@ export function instanceCard(store, instance) {
   ].filter(Boolean);
   return h(
     "section",
-    { class: "card", "aria-labelledby": "instance-name" },
+    { class: "card", "data-key": encodeURIComponent(instance.key), "aria-labelledby": "instance-name" },
     h(
       "div",
       { class: "card-head" },
@@ -189,5 +189,5 @@ export function instanceCard(store, instance) {
 /** A text that changes whenever the details of an instance must be drawn again. */
 export function cardSignature(store, instance) {
   const node = nodeChecks(store, instance.node);
-  return JSON.stringify([instance.id, instance.status, instance.address, instance.port, instance.tags, [...instance.meta], instance.zone, store.routingOf(instance), inUseBecause(store, instance), [...instance.checks.values()], node]);
+  return JSON.stringify([instance.key, instance.weights, instance.priority, instance.status, instance.address, instance.port, instance.tags, [...instance.meta], instance.zone, store.routingOf(instance), inUseBecause(store, instance), [...instance.checks.values()], node]);
 }

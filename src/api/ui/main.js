@@ -100,6 +100,7 @@ function route(byReader) {
   // The focused element may have been removed with the closed view.
   if (byReader && hadFocus && document.activeElement === document.body) main.focus({ preventScroll: true });
   if (name === "latency" || name === "members") refreshPlaces();
+  if ((name === "services" || name === "members") && rest.length > 0) refreshOutputs();
 }
 
 addEventListener("hashchange", () => route(true));
@@ -145,15 +146,14 @@ store.listen((topics) => {
 
 /** Shows the error in the header. If the agent requires a token, opens the form for it. */
 function failed(error) {
-  if (error instanceof Refused) {
-    if (error.wantsToken) {
-      stop();
-      access.open();
-    }
-    store.setLink("refused", error);
+  if (error instanceof Refused && error.wantsToken) {
+    stop();
+    access.open();
   } else {
-    store.setLink("broken", error);
+    // The form would hide the banner.
+    access.close();
   }
+  store.setLink(error instanceof Refused ? "refused" : "broken", error);
 }
 
 async function start() {
@@ -304,7 +304,10 @@ async function pollStatus(run) {
     if (document.hidden) continue;
     store.owedSince = performance.now();
     try {
-      store.takeStatus(await getJson("/v1/shoal/status", { patience: PATIENCE_MS }));
+      const status = await getJson("/v1/shoal/status", { patience: PATIENCE_MS });
+      // A restarted agent may have other access rules.
+      if (status.generation !== store.status.generation) forgetDenials();
+      store.takeStatus(status);
       store.isLinkSilent = await isLinkSilent();
       if (run !== running) return;
       catchUp();
@@ -344,11 +347,23 @@ async function refreshPlaces() {
   }
 }
 
-/** Requests the current reasons of all checks that do not pass. */
+/** The paths that return the checks on view. Passing checks are too many to request them all. */
+function outputPaths() {
+  const [view, [name, node]] = parts();
+  const paths = ["/v1/health/state/critical", "/v1/health/state/warning"];
+  const host = view === "members" ? name : node;
+  if (host !== undefined) paths.push(`/v1/health/node/${encodeURIComponent(host)}`);
+  if (view !== "services") return paths;
+  if (name !== undefined) paths.push(`/v1/health/checks/${encodeURIComponent(name)}`);
+  else if (views.services.isNarrowed && !store.large) paths.push("/v1/health/state/passing");
+  return paths;
+}
+
+/** Requests the current outputs of the checks on view. */
 async function refreshOutputs() {
   if (store.link.state !== "live" || !store.ready) return;
   try {
-    for (const status of ["critical", "warning"]) store.takeOutputs(await getJson(`/v1/health/state/${status}`));
+    for (const path of outputPaths()) store.takeOutputs(await getJson(path));
   } catch {
     // The next attempt follows soon, and the header already reports an unreachable agent.
   }
@@ -362,6 +377,8 @@ setInterval(() => {
   // Time alone can change the health of a service.
   refreshRouting();
   views.refusals.refresh();
+  // The next attempt follows soon, and the header already reports an unreachable agent.
+  offerClusters().catch(() => {});
 }, PLACES_EVERY_MS);
 
 setInterval(() => {

@@ -1,6 +1,6 @@
 // The table of members, and the details of the selected member with its instances.
 
-import { h, icon, refill, setAttribute, setText } from "./dom.js";
+import { h, icon, patch, setAttribute, setText } from "./dom.js";
 import { RemoteDrains } from "./drains.js";
 import { byName, clock, count, date, fold, hasWords, plural, searchWords, shortTime, since } from "./format.js";
 import { badge } from "./header.js";
@@ -202,7 +202,7 @@ export class Members {
     const member = store.members.get(fold(this.#chosen));
     setText(this.#heading, member?.name ?? this.#chosen);
     const checks = nodeChecks(store, this.#chosen);
-    refill(this.#facts, JSON.stringify([member ?? null, [...(member?.tags ?? [])], checks, store.ready]), () => {
+    patch(this.#facts, JSON.stringify([member ?? null, [...(member?.tags ?? [])], checks, store.ready]), () => {
       const back = h("a", { class: "back", href: "#/members" }, icon("back"), "Members");
       const close = h("a", { class: "close", href: "#/members", "aria-label": "Close this member" }, icon("close"));
       if (!member) return [back, h("p", { class: "empty" }, store.ready ? "There is no member with this name." : "Loading …")];

@@ -1,7 +1,7 @@
 // The list of services, worst first, and beside it the instances that need attention or the selected service.
 
 import { ServiceCallers } from "./callers.js";
-import { h, icon, keyed, refill, setAttribute, setText, svg } from "./dom.js";
+import { h, icon, keyed, patch, refill, setAttribute, setText, svg } from "./dom.js";
 import { byName, count, fold, hasWords, plural, reason, searchable, searchWords, since } from "./format.js";
 import { badge } from "./header.js";
 import { serviceHealth, unhealthyServices } from "./health.js";
@@ -176,7 +176,7 @@ export class Services {
     this.#filter = this.#filterChoice.value;
   }
 
-  #isNarrowed() {
+  get isNarrowed() {
     return this.#words.length > 0 || this.#filter !== "";
   }
 
@@ -262,7 +262,7 @@ export class Services {
     this.#more.hidden = rows.length <= this.#limit;
     setText(this.#more, `Show more of ${count(rows.length)}`);
     const all = this.#store.large ? this.#store.names.length : this.#store.services.size;
-    const narrowed = this.#isNarrowed();
+    const narrowed = this.isNarrowed;
     // Announce the number of results only while the user searches.
     setAttribute(this.#found, "role", narrowed ? "status" : null);
     const isKnown = this.#store.large ? this.#store.hasNames : this.#store.ready;
@@ -332,7 +332,7 @@ export class Services {
     ]);
     const open = chosen.id === undefined ? null : store.instances.get(`${fold(chosen.node)}\u0000${chosen.id}`);
     const missing = chosen.id !== undefined && !open && store.hasInstances;
-    refill(this.#card, open ? cardSignature(store, open) : String(missing), () =>
+    patch(this.#card, open ? cardSignature(store, open) : String(missing), () =>
       open ? instanceCard(store, open) : missing ? h("p", { class: "empty" }, `${chosen.id} on ${chosen.node} is no longer registered.`) : null,
     );
     const fitting = this.#searched(service?.instances ?? []).filter((instance) => this.#fits(instance));
@@ -343,7 +343,7 @@ export class Services {
 
   #showAttention() {
     const store = this.#store;
-    const narrowed = this.#isNarrowed();
+    const narrowed = this.isNarrowed;
     const causes = narrowed ? [] : causesOf(store);
     // The instances below explain a degraded service.
     const problems = unhealthyServices(store).filter(({ report }) => !narrowed && report.health !== "degraded").sort(byUrgency);
