@@ -221,7 +221,7 @@ class Incidents:
         here.register("shop", Check={"TTL": "3600s", "Status": "critical"})
 
         expect_text(page, ".causes", "shop.*1 critical.*archive.*old-1 left")
-        expect_text(page, ".planned", "docs.*1 in maintenance.*wiki-1.*kernel patch")
+        expect_text(page, ".planned", "wiki-1.*kernel patch.*docs.*1 in maintenance")
         self._check_appearance(page, "patch-night")
         self._finish(page, here, retired, patched)
 

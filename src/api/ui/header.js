@@ -31,9 +31,9 @@ export function badge(status, word = status === "secondary" ? "not the writer" :
   return h("span", { class: `badge is-${status}` }, icon(status), h("span", {}, word));
 }
 
-export function memberCounts(store) {
+export function memberCounts(store, isCounted = () => true) {
   const counts = { alive: 0, suspect: 0, failed: 0, left: 0, gone: store.gone.size };
-  for (const { key, status } of store.members.values()) {
+  for (const { key, status } of [...store.members.values()].filter(isCounted)) {
     if (!store.gone.has(key)) counts[status] = (counts[status] ?? 0) + 1;
   }
   return counts;
@@ -93,7 +93,8 @@ export class Header {
       if (this.#alarmed !== null) this.#summary.showUnknown();
       return;
     }
-    const members = memberCounts(store);
+    // A drained host that is switched off is no failure.
+    const members = memberCounts(store, ({ name }) => !store.isDrained(name));
     this.#summary.show(store);
     this.#tabs(members);
     this.#title(members);

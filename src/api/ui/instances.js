@@ -24,13 +24,9 @@ export function nodeChecks(store, node) {
   return [...(store.nodeChecks.get(fold(node))?.values() ?? [])];
 }
 
-/** Whether the node is in maintenance. */
-export function isDrained(store, node) {
-  return store.nodeChecks.get(fold(node))?.has("_node_maintenance") ?? false;
-}
-
-/** The check with the worst status that affects the instance, including the checks of its node. */
+/** The check with the worst status that affects the instance, including the checks of its node. A drain comes first. */
 function worstCheck(store, instance) {
+  if (store.isDrained(instance.node)) return store.nodeChecks.get(fold(instance.node)).get("_node_maintenance");
   const own = [...instance.checks.values()];
   const all = [...own, ...nodeChecks(store, instance.node)].filter((check) => check.status !== "passing");
   return all.sort((a, b) => severity(b.status) - severity(a.status))[0] ?? own[0] ?? null;

@@ -4,7 +4,7 @@ import { h, icon, patch, setAttribute, setText } from "./dom.js";
 import { RemoteDrains } from "./drains.js";
 import { byName, clock, count, date, fold, hasWords, plural, searchWords, shortTime, since } from "./format.js";
 import { badge } from "./header.js";
-import { checkItem, columns, isDrained, nodeChecks, pairs } from "./instances.js";
+import { checkItem, columns, nodeChecks, pairs } from "./instances.js";
 import { parameter, selectFromUrl, setParameters } from "./range.js";
 import { severity, tally } from "./store.js";
 import { Table } from "./table.js";
@@ -105,8 +105,8 @@ export class Members {
         id: "status",
         label: "State",
         class: "tight",
-        value: (m) => `${shownState(m)} ${m.flapping} ${m.since_unix_ms} ${isDrained(this.#store, m.name)}`,
-        cell: (m) => [stateBadge(m), isDrained(this.#store, m.name) && badge("maintenance"), away(m), m.flapping && h("span", { class: "tag", title: "The member keeps failing and recovering, so lookups prefer other instances" }, "flapping")],
+        value: (m) => `${shownState(m)} ${m.flapping} ${m.since_unix_ms} ${this.#store.isDrained(m.name)}`,
+        cell: (m) => [stateBadge(m), this.#store.isDrained(m.name) && badge("maintenance"), away(m), m.flapping && h("span", { class: "tag", title: "The member keeps failing and recovering, so lookups prefer other instances" }, "flapping")],
         order: (a, b) => severity(b.status) - severity(a.status) || byName(a.name, b.name),
       },
       {
@@ -207,7 +207,7 @@ export class Members {
       const close = h("a", { class: "close", href: "#/members", "aria-label": "Close this member" }, icon("close"));
       if (!member) return [back, h("p", { class: "empty" }, store.ready ? "There is no member with this name." : "Loading …")];
       const facts = [
-        ["State", [stateBadge(member), isDrained(store, member.name) && badge("maintenance"), away(member), member.flapping && h("span", { class: "tag" }, "flapping: lookups prefer other instances")]],
+        ["State", [stateBadge(member), store.isDrained(member.name) && badge("maintenance"), away(member), member.flapping && h("span", { class: "tag" }, "flapping: lookups prefer other instances")]],
         ["Round trip", member.rtt_ms === null ? "not measured yet" : `${shortTime(rtt(member))} from here`],
         ["Address", h("span", { class: "mono" }, member.address)],
         ["Tags", pairs(member.tags) ?? "–"],

@@ -54,7 +54,7 @@ export function selectFromUrl(select, name) {
 }
 
 /**
- * Adds the current parameters to a link within the same view. Fixed times stay only with their service or member.
+ * Adds the current parameters to a link within the same view. Fixed times and an expanded list stay only with their subject.
  * @param {string} hash
  */
 export function withParameters(hash) {
@@ -62,7 +62,7 @@ export function withParameters(hash) {
   const [, nextView, nextSubject] = hash.split("/");
   if (hash.includes("?") || nextView !== view) return hash;
   const query = parameters();
-  for (const name of nextSubject === subject ? [] : ["from", "to", "at"]) query.delete(name);
+  for (const name of nextSubject === subject ? [] : ["from", "to", "at", "all"]) query.delete(name);
   return query.size > 0 ? `${hash}?${query}` : hash;
 }
 

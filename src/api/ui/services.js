@@ -12,7 +12,7 @@ import { Table } from "./table.js";
 import { Timeline } from "./timeline.js";
 
 const PAGE = 200;
-/** Maximum number of services, and of hosts, that are listed above the instances. */
+/** Maximum number of services, and of hosts, that are listed above the instances until the reader asks for all. */
 const CAUSES_MAX = 20;
 const FILTERS = [
   ["", "All"],
@@ -47,15 +47,19 @@ function causesOf(store) {
   for (const member of store.members.values()) {
     if (store.gone.has(member.key)) continue;
     const bad = nodeChecks(store, member.name).filter(({ status }) => status !== "passing");
+    if (store.isDrained(member.name) && member.status !== "left") {
+      const word = member.status === "alive" ? "maintenance" : "down in maintenance";
+      causes.push({ node: member.name, status: "maintenance", word, text: reason(store.drainReason(member.name)), on: 0 });
+      continue;
+    }
     if (member.silent && !member.restarting && member.status !== "failed" && member.status !== "left") {
       causes.push({ node: member.name, status: "suspect", word: "silent", text: "", on: 0 });
       continue;
     }
     if (bad.length === 0 || member.status === "left") continue;
     const check = bad.sort((a, b) => severity(b.status) - severity(a.status))[0];
-    const drained = check.id === "_node_maintenance";
     const text = check.id === "serfHealth" ? "" : `${check.name || check.id}${check.output || check.notes ? `: ${reason(check.output || check.notes)}` : ""}`;
-    const status = drained ? "maintenance" : check.id === "serfHealth" ? member.status : check.status;
+    const status = check.id === "serfHealth" ? member.status : check.status;
     causes.push({ node: member.name, status, text, on: 0 });
   }
   const byNode = new Map(causes.map((cause) => [fold(cause.node), cause]));
@@ -63,7 +67,7 @@ function causesOf(store) {
     const cause = byNode.get(fold(instance.node));
     if (cause && (instance.status !== "passing" || store.isAvoided(instance))) cause.on += 1;
   }
-  return causes.sort((a, b) => severity(b.status) - severity(a.status) || byName(a.node, b.node)).slice(0, CAUSES_MAX);
+  return causes.sort((a, b) => severity(b.status) - severity(a.status) || byName(a.node, b.node));
 }
 
 function causeItem({ node, status, word, text, on }) {
@@ -81,13 +85,20 @@ function byUrgency(a, b) {
 }
 
 /** A service that is not healthy, with the agent's reason. */
-function problemItem({ status, words, report }) {
+function problemItem(store, { status, words, report }) {
   return h(
     "li",
     { class: `cause is-${status}` },
     h("span", { class: "cause-head" }, badge(status, words), link("services", report.service), h("span", {}, report.reason)),
     h("span", { class: "muted" }, `since ${since(report.since_unix_ms)}`),
   );
+}
+
+/** The items for the first `limit` of `all`, and a link to the rest. */
+function firstItems(all, limit, draw, noun) {
+  const items = all.slice(0, limit).map(draw);
+  if (all.length <= limit) return items;
+  return [...items, h("li", { class: "causes-more" }, h("a", { href: "#/services?all=1" }, `Show ${plural(all.length - limit, `more ${noun}`)}`))];
 }
 
 export class Services {
@@ -205,7 +216,8 @@ export class Services {
     this.#callers.open(service ?? null);
     this.timeline.open(service ?? null);
     this.#show();
-    if (focus || wasInList) (this.#card.querySelector("h3") ?? this.#heading).focus({ preventScroll: false });
+    const wantsAll = service === undefined && parameter("all") !== "";
+    if (focus || wasInList || (wantsAll && !this.#detail.contains(document.activeElement))) (this.#card.querySelector("h3") ?? this.#heading).focus({ preventScroll: false });
   }
 
   close() {
@@ -345,12 +357,13 @@ export class Services {
     const store = this.#store;
     const narrowed = this.isNarrowed;
     const causes = narrowed ? [] : causesOf(store);
-    // The instances below explain a degraded service.
-    const problems = unhealthyServices(store).filter(({ report }) => !narrowed && report.health !== "degraded").sort(byUrgency);
+    const problems = narrowed ? [] : unhealthyServices(store).sort(byUrgency);
+    const limit = parameter("all") === "" ? CAUSES_MAX : Infinity;
     for (const [element, isPlanned] of [[this.#card, false], [this.#planned, true]]) {
-      const [services, hosts] = [problems, causes].map((all) => all.filter(({ status }) => (status === "maintenance") === isPlanned).slice(0, CAUSES_MAX));
-      const list = () => h("ul", { class: "causes" }, [...services.map(problemItem), ...hosts.map(causeItem)]);
-      refill(element, JSON.stringify([services, hosts]), () => (services.length + hosts.length === 0 ? null : list()));
+      const [services, hosts] = [problems, causes].map((all) => all.filter(({ status }) => (status === "maintenance") === isPlanned));
+      // Hosts come first, because one of them can be the cause of many unhealthy services.
+      const list = () => h("ul", { class: "causes" }, firstItems(hosts, limit, causeItem, "host"), firstItems(services, limit, (problem) => problemItem(store, problem), "service"));
+      patch(element, JSON.stringify([services, hosts, limit]), () => (services.length + hosts.length === 0 ? null : list()));
     }
     if (store.large) {
       setText(this.#heading, "A large cluster");
@@ -363,7 +376,11 @@ export class Services {
     );
     setText(this.#heading, narrowed ? "Instances found" : "Needs attention");
     const all = count(this.#searched(store.instances).length);
-    const sum = narrowed ? `${plural(rows.length, "instance")} of ${all} match.` : `${plural(rows.length, "instance")} of ${all} have a failing check, are in maintenance, or run on a silent or flapping host.`;
+    const [matches, hasProblem] =
+      rows.length === 1
+        ? ["matches", "has a failing check, is in maintenance, or runs on a silent or flapping host"]
+        : ["match", "have a failing check, are in maintenance, or run on a silent or flapping host"];
+    const sum = `${plural(rows.length, "instance")} of ${all} ${narrowed ? matches : hasProblem}.`;
     refill(this.#about, `${sum} ${store.ready}`, () => h("p", { class: "muted" }, !store.ready ? "Loading …" : rows.length === 0 ? "" : sum));
     if (causes.length > 0) {
       // Instances with no problem except that of their host are not listed again.

@@ -126,6 +126,16 @@ export class Store {
     return [...instances.values()].filter(({ key }) => !this.#goneInstances.has(key));
   }
 
+  /** Whether the node is in maintenance. */
+  isDrained(node) {
+    return this.nodeChecks.get(fold(node))?.has("_node_maintenance") ?? false;
+  }
+
+  /** The operator's reason for the maintenance of a node, which may be empty. */
+  drainReason(node) {
+    return this.nodeChecks.get(fold(node))?.get("_node_maintenance")?.notes ?? "";
+  }
+
   instanceCount() {
     return this.status?.catalog?.instances;
   }

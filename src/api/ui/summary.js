@@ -3,7 +3,7 @@
 
 import { predicate, subject } from "./changes.js";
 import { h, icon, refill } from "./dom.js";
-import { byName, count, fold, since } from "./format.js";
+import { byName, count, fold, reason, since } from "./format.js";
 import { unhealthyServices } from "./health.js";
 import { tally } from "./store.js";
 
@@ -35,15 +35,14 @@ function named(view, name, status, remark = "") {
 }
 
 /**
- * The first names, critical ones before others, and a link to the view that has the rest.
+ * The first names, critical ones before others, and a link to the whole list.
  * @param {TilePart[]} names
- * @param {string} view
  * @returns {TilePart[]}
  */
-function shorten(names, view) {
+function shorten(names) {
   const sorted = names.toSorted((a, b) => Number(b.status === "critical") - Number(a.status === "critical") || byName(a.text, b.text));
   if (sorted.length <= NAMES_MAX) return sorted;
-  return [...sorted.slice(0, NAMES_MAX), { text: `${count(sorted.length - NAMES_MAX)} more`, href: `#/${view}` }];
+  return [...sorted.slice(0, NAMES_MAX), { text: `${count(sorted.length - NAMES_MAX)} more`, href: "#/services?all=1" }];
 }
 
 /**
@@ -65,8 +64,8 @@ function serviceTiles(store) {
   const total = store.large ? store.names.length : store.services.size;
   /** @param {TilePart[]} names */
   const verdict = (names) => {
-    if (store.doubt !== null) return [...shorten(names, "services"), { text: `${names.length > 0 ? "Others unknown" : "Unknown"}: ${store.doubt}` }];
-    if (names.length > 0) return shorten(names, "services");
+    if (store.doubt !== null) return [...shorten(names), { text: `${names.length > 0 ? "Others unknown" : "Unknown"}: ${store.doubt}` }];
+    if (names.length > 0) return shorten(names);
     if (store.healths === null || (store.large && !store.hasNames)) return [{ text: "Unknown" }];
     if (total === 0) return [{ text: "Nothing is registered" }];
     return [{ text: `None of ${count(total)}`, status: "passing" }];
@@ -81,22 +80,27 @@ function serviceTiles(store) {
 function memberTile(store) {
   const members = [...store.members.values()].filter(({ key }) => !store.gone.has(key));
   const live = members.filter(({ status }) => status === "alive");
-  const suspects = members.filter(({ status }) => status === "suspect");
+  const undrained = members.filter(({ name }) => !store.isDrained(name));
+  const suspects = undrained.filter(({ status }) => status === "suspect");
+  const drained = members.filter(({ name }) => store.isDrained(name));
+  const switchedOff = drained.filter(({ status }) => status === "failed" || status === "suspect");
   /** @type {[string, string, { name: string }[]][]} */
   const groups = [
-    ["failed", "failed", members.filter(({ status }) => status === "failed")],
+    ["failed", "failed", undrained.filter(({ status }) => status === "failed")],
     ["suspect", "suspect", suspects.filter(({ restarting }) => !restarting)],
     ["restarting", "suspect", suspects.filter(({ restarting }) => restarting)],
-    ["silent", "suspect", live.filter(({ silent }) => silent)],
+    ["silent", "suspect", live.filter(({ silent, name }) => silent && !store.isDrained(name))],
     ["flapping", "suspect", live.filter(({ flapping }) => flapping)],
-    ["in maintenance", "maintenance", live.filter(({ name }) => store.nodeChecks.get(fold(name))?.has("_node_maintenance"))],
+    ["in maintenance", "maintenance", drained.filter(({ status }) => status === "alive")],
+    ["down in maintenance", "maintenance", switchedOff],
     ["left", "left", members.filter(({ status }) => status === "left")],
   ];
   const parts = [healthyCount(store, live.length, "alive")];
   for (const [word, status, group] of groups) {
     if (group.length === 0) continue;
     const names = group.map(({ name }) => name).sort(byName);
-    const text = `${count(names.length)} ${word}: ${names.slice(0, NAMES_MAX).join(", ")}${names.length > NAMES_MAX ? ", …" : ""}`;
+    const why = status === "maintenance" && names.length === 1 ? reason(store.drainReason(names[0])) : "";
+    const text = `${count(names.length)} ${word}: ${names.slice(0, NAMES_MAX).join(", ")}${names.length > NAMES_MAX ? ", …" : ""}${why && ` (${why})`}`;
     parts.push({ text, status, href: names.length === 1 ? `#/members/${encodeURIComponent(names[0])}` : "#/members" });
   }
   if (store.gone.size > 0) parts.push({ text: `${count(store.gone.size)} gone`, status: "left" });
