@@ -169,6 +169,14 @@ export function merge(event, last) {
   return { ...last, count: last.count + 1, index: event.index, ids: [...last.ids, ...event.ids] };
 }
 
+/** The line of a deregistration, once it is known that one of its instances crashed. */
+export function withCrash(event, { id, cause }) {
+  const crashed = [...(event.crashed ?? []), id];
+  let text = `stopped, and ${crashed.length} of them crashed`;
+  if (crashed.length === event.count) text = event.count === 1 ? `crashed: ${cause}` : "crashed";
+  return { ...event, crashed, text, tone: "bad", group: null };
+}
+
 const PLURAL_VERBS = new Map([["is", "are"], ["was", "were"], ["has", "have"]]);
 
 /** What happened, in agreement with the number of its subject. */

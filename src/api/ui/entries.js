@@ -15,11 +15,25 @@ const MARKS = new Map([
 /** A link to a service shows this much time on both sides of the event. */
 const CONTEXT_MS = 5 * 60000;
 
+/** @param {Entry} entry */
+function isCrash({ event, reason }) {
+  return event === "instance-deregistered" && reason === "crashed";
+}
+
+/**
+ * What happened, in words.
+ * @param {Entry} entry
+ */
+export function textOf(entry) {
+  return isCrash(entry) ? "crashed" : entry.text;
+}
+
 /**
  * @param {Entry} entry
  * @returns {string}
  */
 export function toneOf(entry) {
+  if (isCrash(entry)) return "bad";
   return entry.tone ?? eventTone(entry.event, entry.status);
 }
 
@@ -47,7 +61,7 @@ function drawEntry(entry) {
       { class: "event-text" },
       entry.subject && subjectLink(entry),
       entry.node && entry.node !== entry.subject && h("span", { class: "muted" }, ` on ${entry.node}`),
-      ` ${entry.text}`,
+      ` ${textOf(entry)}`,
       Math.abs(until - at) >= 1000 && ` (until ${since(until)})`,
       entry.late && " (may have happened earlier)",
       entry.by && h("span", { class: "muted" }, `, by ${entry.by}`),

@@ -3,7 +3,7 @@
 
 import { predicate, subject } from "./changes.js";
 import { h, icon, refill, setAttribute, setText } from "./dom.js";
-import { EntryList, toneOf } from "./entries.js";
+import { EntryList, textOf, toneOf } from "./entries.js";
 import { count, hasWords, plural, searchable, searchWords } from "./format.js";
 import { ENTRIES_MAX, fetchEntries, HistoryQuery } from "./history.js";
 import { parameter, RangePicker, setParameters } from "./range.js";
@@ -145,7 +145,7 @@ export class Events {
   #matches(entry, words) {
     if (!this.#kinds.get(kindOf(entry)).checked) return false;
     if (this.#onlyProblems.checked && !["bad", "warn"].includes(toneOf(entry))) return false;
-    const text = searchable([entry.subject, entry.service, entry.node, entry.event, entry.text, entry.detail, entry.by].join("\n"));
+    const text = searchable([entry.subject, entry.service, entry.node, entry.event, textOf(entry), entry.detail, entry.by].join("\n"));
     return hasWords(text, words);
   }
 

@@ -40,6 +40,14 @@ export function figure(n) {
   return n < 1e7 ? `${Math.round(n / 1000)}k` : `${(n / 1e6).toFixed(1)}M`;
 }
 
+/** A fraction as `<0.1 %`, `4.8 %` or `33 %`. Only the whole is `100 %`. */
+export function percent(fraction) {
+  const value = fraction * 100;
+  if (value > 0 && value < 0.1) return "<0.1 %";
+  if (value > 99.9 && value < 100) return ">99.9 %";
+  return `${Number(value.toFixed(value < 10 || value > 99 ? 1 : 0))} %`;
+}
+
 export function bytes(n) {
   if (n === null || n === undefined || !Number.isFinite(n)) return "–";
   if (n < 1000) return `${Math.round(n)} B`;

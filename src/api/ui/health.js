@@ -17,7 +17,10 @@ import { tally } from "./store.js";
  * @property {number} usable
  * @property {boolean} single_writer
  * @property {boolean} drained
+ * @property {Crash[]} [crashes] Those that are not yet replaced or dismissed.
  */
+
+/** @typedef {{ node: string, id: string, cause: string, since_unix_ms: number }} Crash */
 
 /**
  * @typedef {object} ServiceHealth
@@ -43,12 +46,22 @@ export const HEALTHS = new Map([
 export const UNKNOWN_HEALTH = { status: "unknown", words: "unknown", usable: 0, all: 0 };
 
 /**
+ * The number of a service's crashed instances that are no longer registered, and so are missing from all other counts.
+ * @param {Store} store
+ * @param {HealthReport | undefined} report
+ */
+export function crashedCount(store, report) {
+  return (report?.crashes ?? []).filter(({ node, id }) => !store.instances.has(`${fold(node)}\u0000${id}`)).length;
+}
+
+/**
+ * @param {Store} store
  * @param {HealthReport} report
  * @returns {ServiceHealth}
  */
-function ofReport(report) {
+function ofReport(store, report) {
   const { words, status } = HEALTHS.get(report.health) ?? { words: report.health, status: "warning" };
-  return { words, status: report.drained ? "maintenance" : status, usable: report.usable, all: report.instances, report };
+  return { words, status: report.drained ? "maintenance" : status, usable: report.usable, all: report.instances + crashedCount(store, report), report };
 }
 
 /**
@@ -57,7 +70,7 @@ function ofReport(report) {
  * @returns {(ServiceHealth & { report: HealthReport })[]}
  */
 export function unhealthyServices(store) {
-  return [...(store.healths?.values() ?? [])].filter(({ health }) => health !== "healthy").map((report) => ({ ...ofReport(report), report }));
+  return [...(store.healths?.values() ?? [])].filter(({ health }) => health !== "healthy").map((report) => ({ ...ofReport(store, report), report }));
 }
 
 /**
@@ -68,7 +81,7 @@ export function unhealthyServices(store) {
  */
 export function serviceHealth(store, name) {
   const report = store.healths?.get(fold(name));
-  if (report && (report.health !== "healthy" || store.doubt === null)) return ofReport(report);
+  if (report && (report.health !== "healthy" || store.doubt === null)) return ofReport(store, report);
   if (!store.ready || store.healths === null || store.doubt !== null) return UNKNOWN_HEALTH;
   const service = store.services.get(fold(name));
   if (!service) return store.large ? UNKNOWN_HEALTH : { ...UNKNOWN_HEALTH, status: "critical", words: "not registered" };

@@ -1,7 +1,7 @@
 // The table of instances, and the details of one instance with all its checks.
 
 import { h, icon } from "./dom.js";
-import { byName, endpoint, fold, plural, reason as inOneLine, since, withHostState } from "./format.js";
+import { byName, endpoint, fold, percent, plural, reason as inOneLine, since, withHostState } from "./format.js";
 import { badge } from "./header.js";
 import { severity } from "./store.js";
 
@@ -59,6 +59,12 @@ function routingOf(store, instance, inFull = false) {
   return h("span", { class: `routing is-${store.isAvoided(instance) ? "avoided" : "excluded"}`, title: routing.why }, why ? `no: ${why}` : "no");
 }
 
+/** The instance's share of the traffic from the agent's host; empty if lookups do not return it. */
+function shareOf(store, instance) {
+  const share = store.shares.get(instance.key);
+  return share !== undefined && store.routingOf(instance)?.returned ? percent(share) : "";
+}
+
 function placeOf({ zone, priority }) {
   return [zone && `zone ${zone}`, priority > 0 && `priority ${priority}`].filter(Boolean).join(", ");
 }
@@ -91,6 +97,14 @@ export function columns(store, { withService }) {
     cell: (i) => badge(i.status),
     order: (a, b) => severity(b.status) - severity(a.status) || byName(a.service, b.service) || byName(a.id, b.id),
   };
+  const share = {
+    id: "share",
+    label: "Share",
+    class: "number-cell",
+    value: (i) => shareOf(store, i),
+    cell: (i) => shareOf(store, i),
+    order: (a, b) => (store.shares.get(b.key) ?? -1) - (store.shares.get(a.key) ?? -1) || byName(a.id, b.id),
+  };
   return [
     id,
     ...(withService ? [service] : []),
@@ -103,6 +117,7 @@ export function columns(store, { withService }) {
       cell: (i) => routingOf(store, i),
       order: (a, b) => Number(store.routingOf(b)?.returned ?? 0) - Number(store.routingOf(a)?.returned ?? 0) || byName(a.id, b.id),
     },
+    ...(withService ? [] : [share]),
     {
       id: "node",
       label: "Node",
@@ -154,6 +169,7 @@ export function instanceCard(store, instance) {
   const image = instance.meta.get("image");
   const facts = [
     ["Returned to callers here", routingOf(store, instance, true)],
+    shareOf(store, instance) && ["Share of this host's traffic", shareOf(store, instance)],
     ["Node", link("members", instance.node)],
     instance.zone && ["Zone", instance.zone],
     ["Priority", String(instance.priority)],
@@ -185,5 +201,5 @@ export function instanceCard(store, instance) {
 /** A text that changes whenever the details of an instance must be drawn again. */
 export function cardSignature(store, instance) {
   const node = nodeChecks(store, instance.node);
-  return JSON.stringify([instance.key, instance.weights, instance.priority, instance.status, instance.address, instance.port, instance.tags, [...instance.meta], instance.zone, store.routingOf(instance), inUseBecause(store, instance), [...instance.checks.values()], node]);
+  return JSON.stringify([instance.key, instance.weights, instance.priority, instance.status, instance.address, instance.port, instance.tags, [...instance.meta], instance.zone, store.routingOf(instance), shareOf(store, instance), inUseBecause(store, instance), [...instance.checks.values()], node]);
 }

@@ -218,20 +218,25 @@ function take(type, data) {
   refreshRouting();
 }
 
-/** Requests the health of services, and the instances that lookups exclude although they pass. Any change can affect both. */
+/**
+ * Requests the health of services, the instances that lookups exclude although they pass, and the weights of the service on
+ * view. Any change can affect them.
+ */
 async function refreshRouting() {
   const isIdle = routing === "idle";
   routing = "again";
   if (!isIdle) return;
   while (routing === "again") {
     routing = "asking";
-    const service = store.large && parts()[0] === "services" ? parts()[1][0] : undefined;
+    const service = parts()[0] === "services" ? parts()[1][0] : undefined;
     try {
       store.takeHealths(await getJson("/v1/shoal/services?exceptions"));
       if (!store.large) store.takeExceptions(await getJson("/v1/shoal/routing?exceptions"));
       else if (service !== undefined) store.takeExceptions(await getJson(`/v1/shoal/routing?exceptions&service=${encodeURIComponent(service)}`));
+      if (service !== undefined) store.takeShares(await getJson(`/v1/shoal/routing?service=${encodeURIComponent(service)}`));
     } catch {
       // The page claims nothing, and asks again within seconds.
+      store.takeShares([]);
       store.exceptions = null;
       store.takeHealths(null);
     }
@@ -280,7 +285,6 @@ async function followNames(run) {
 
 /** In a large cluster: follows the instances of the displayed service. */
 function choose(service) {
-  if (!store.large) return;
   focused?.stop();
   focused = null;
   store.takeSnapshot({ service: "", instances: [] });
@@ -293,7 +297,11 @@ function choose(service) {
     () => {},
   );
 }
-views.services.onChoose = choose;
+views.services.onChoose = (service) => {
+  store.takeShares([]);
+  if (store.large) choose(service);
+  else if (store.ready && service !== null) refreshRouting();
+};
 
 // ---- polling
 

@@ -1,10 +1,11 @@
 // The list of services, worst first, and beside it the instances that need attention or the selected service.
 
+import { cluster } from "./api.js";
 import { ServiceCallers } from "./callers.js";
 import { h, icon, keyed, patch, refill, setAttribute, setText, svg } from "./dom.js";
 import { byName, count, fold, hasWords, plural, reason, searchable, searchWords, since } from "./format.js";
 import { badge } from "./header.js";
-import { serviceHealth, unhealthyServices } from "./health.js";
+import { crashedCount, serviceHealth, unhealthyServices } from "./health.js";
 import { cardSignature, columns, instanceCard, link, nodeChecks, tags } from "./instances.js";
 import { parameter, selectFromUrl, setParameters } from "./range.js";
 import { severity, tally } from "./store.js";
@@ -22,7 +23,7 @@ const FILTERS = [
   ["maintenance", "Maintenance"],
   ["passing", "Passing"],
 ];
-const PARTS = ["passing", "warning", "critical", "maintenance", "secondary"];
+const PARTS = ["passing", "warning", "critical", "crashed", "maintenance", "secondary"];
 
 /** A thin line that shows the share of each health. */
 function shareBar(counts) {
@@ -34,6 +35,27 @@ function shareBar(counts) {
     x += width;
   }
   return bar;
+}
+
+/** Counts the instances of a service by health, including the crashed ones. */
+function countsOf(store, name, instances) {
+  const counts = tally(instances);
+  const crashed = crashedCount(store, store.healths?.get(fold(name)));
+  return { ...counts, crashed, all: counts.all + crashed };
+}
+
+function shellWord(text) {
+  return /^[\w.-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+}
+
+/** Where, when and how instances of a service crashed; `null` if none did. */
+function crashList(report) {
+  if (!report?.crashes?.length) return null;
+  const item = ({ node, id, cause, since_unix_ms: at }) =>
+    h("li", {}, badge("critical", "crashed"), " ", h("span", { class: "mono" }, id), " on ", link("members", node), ` ${cause} at ${since(at)}`);
+  const where = cluster() === null ? "" : ` on a host of ${cluster()}`;
+  const hint = h("p", { class: "muted" }, "A crash counts until the instance is replaced. To end it now, run ", h("code", {}, `shoal dismiss ${shellWord(report.service)}`), `${where}.`);
+  return h("div", { class: "crashes" }, h("ul", {}, report.crashes.map(item)), hint);
 }
 
 function sumOf(counts) {
@@ -85,12 +107,13 @@ function byUrgency(a, b) {
 }
 
 /** A service that is not healthy, with the agent's reason. */
-function problemItem(store, { status, words, report }) {
+function problemItem({ status, words, report }) {
   return h(
     "li",
     { class: `cause is-${status}` },
     h("span", { class: "cause-head" }, badge(status, words), link("services", report.service), h("span", {}, report.reason)),
-    h("span", { class: "muted" }, `since ${since(report.since_unix_ms)}`),
+    h("span", { class: "muted" }, report.since_unix_ms > 0 && `since ${since(report.since_unix_ms)}`),
+    crashList(report),
   );
 }
 
@@ -245,13 +268,13 @@ export class Services {
     const store = this.#store;
     const rowOf = (name, counts) => ({ key: fold(name), name, counts, health: serviceHealth(store, name) });
     const isWanted = ({ name, health }) => hasWords(searchable(name), this.#words) && ["", "attention", health.status].includes(this.#filter);
-    const vanished = unhealthyServices(store).filter(({ report }) => !store.services.has(fold(report.service)) && report.health === "vanished");
-    const rows = vanished.map(({ report }) => rowOf(report.service, null)).filter(isWanted);
+    const lost = unhealthyServices(store).filter(({ report }) => !store.services.has(fold(report.service)) && (report.health === "vanished" || report.crashes));
+    const rows = lost.map(({ report }) => rowOf(report.service, report.crashes && !store.large ? countsOf(store, report.service, []) : null)).filter(isWanted);
     if (store.large) {
       for (const name of store.names.filter((name) => hasWords(searchable(name), this.#words))) rows.push(rowOf(name, null));
     } else {
       for (const { name, instances } of store.services.values()) {
-        const row = rowOf(name, tally(store.present(instances)));
+        const row = rowOf(name, countsOf(store, name, store.present(instances)));
         const isFound = severity(row.health.status) >= 2 && isWanted(row);
         if (isFound || this.#searched(instances).some((instance) => this.#fits(instance))) rows.push(row);
       }
@@ -326,8 +349,8 @@ export class Services {
     const service = store.services.get(fold(chosen.service));
     const instances = store.present(service?.instances ?? []);
     const gone = (service?.instances.size ?? 0) - instances.length;
-    const counts = tally(instances);
     const name = service?.name ?? chosen.service;
+    const counts = countsOf(store, name, instances);
     setText(this.#heading, name);
     const labels = [...new Set(instances.flatMap((instance) => instance.tags))].sort(byName).slice(0, 24);
     const returned = store.exceptions === null ? null : instances.filter((instance) => store.routingOf(instance).returned).length;
@@ -340,7 +363,8 @@ export class Services {
         : h("span", { class: "about-sum" }, health, store.hasInstances ? "The service has no instances." : "Loading …"),
       gone > 0 && h("span", { class: "muted" }, `and ${count(gone)} on members that are gone`),
       labels.length > 0 && tags(labels),
-      report && h("span", { class: "about-reason muted" }, `Since ${since(report.since_unix_ms)}: ${report.reason}`),
+      report && h("span", { class: "about-reason muted" }, report.since_unix_ms > 0 && `Since ${since(report.since_unix_ms)}: `, report.reason),
+      crashList(report),
     ]);
     const open = chosen.id === undefined ? null : store.instances.get(`${fold(chosen.node)}\u0000${chosen.id}`);
     const missing = chosen.id !== undefined && !open && store.hasInstances;
@@ -362,7 +386,7 @@ export class Services {
     for (const [element, isPlanned] of [[this.#card, false], [this.#planned, true]]) {
       const [services, hosts] = [problems, causes].map((all) => all.filter(({ status }) => (status === "maintenance") === isPlanned));
       // Hosts come first, because one of them can be the cause of many unhealthy services.
-      const list = () => h("ul", { class: "causes" }, firstItems(hosts, limit, causeItem, "host"), firstItems(services, limit, (problem) => problemItem(store, problem), "service"));
+      const list = () => h("ul", { class: "causes" }, firstItems(hosts, limit, causeItem, "host"), firstItems(services, limit, problemItem, "service"));
       patch(element, JSON.stringify([services, hosts, limit]), () => (services.length + hosts.length === 0 ? null : list()));
     }
     if (store.large) {

@@ -1,7 +1,7 @@
 // The data of the page: members, instances, checks, the latest events and metrics. Its size is limited. Listeners are
 // notified of changes at most once per frame.
 
-import { describe, joins, merge, readCheck, readInstance, readMap, readMember } from "./changes.js";
+import { describe, joins, merge, readCheck, readInstance, readMap, readMember, withCrash } from "./changes.js";
 import { fold } from "./format.js";
 
 /** Maximum number of events. A further one replaces the oldest. */
@@ -11,6 +11,8 @@ const READINGS_MAX = 150;
 /** With more instances than this, the page requests only those of one service at a time. */
 export const INSTANCES_MAX = 10000;
 const FRAME_MS = 80;
+/** Maximum time between a crash and the event of its deregistration, which may come from different clocks. */
+const CRASH_SKEW_MS = 60000;
 /** The rule for members that are gone is the same as in `shoal doctor` (doctor/judge/failures.rs). */
 const UNFOLDED_MAX = 3;
 const SHORT_LIFE_MS = 24 * 3600 * 1000;
@@ -66,6 +68,8 @@ export class Store {
   hasEarlierEvents = false;
   /** The routing of the instances whose status alone would mislead, by key; `null` until it has arrived. */
   exceptions = null;
+  /** For the service on view: each returned instance's fraction of the traffic from the agent's host, by key. */
+  shares = new Map();
   /** @type {Map<string, import("./health.js").HealthReport> | null} The services that are not healthy or have a single writer. */
   healths = null;
   /** Keys of the members that lists and counts fold: short-lived ones that failed a while ago, and those that left. */
@@ -213,6 +217,7 @@ export class Store {
       if (event) this.#pushEvent(event);
     }
     this.#heldChanges = null;
+    this.#markCrashes();
     this.hasEarlierEvents = true;
     this.changed("events");
   }
@@ -227,10 +232,32 @@ export class Store {
     this.#reviseStatuses();
   }
 
+  /** Takes the routing of all instances of one service. */
+  takeShares(rows) {
+    const returned = rows.filter((row) => row.returned);
+    const total = returned.reduce((sum, row) => sum + row.weight, 0);
+    this.shares = new Map(total === 0 ? [] : returned.map((row) => [`${fold(row.node)}\u0000${row.id}`, row.weight / total]));
+    this.changed("services");
+  }
+
   /** `null` means that the agent did not respond. */
   takeHealths(reports) {
     this.healths = reports && new Map(reports.map((report) => [fold(report.service), report]));
     this.#reviseStatuses();
+    this.#markCrashes();
+  }
+
+  /** The stream reports a crash as a deregistration. Only the health of the service tells them apart. */
+  #markCrashes() {
+    for (const crash of [...(this.healths?.values() ?? [])].flatMap((report) => report.crashes ?? [])) {
+      const isOfCrash = ({ name, node, ids, at }) =>
+        name === "instance-deregistered" && fold(node) === fold(crash.node) && ids.includes(crash.id) && Math.abs(at - crash.since_unix_ms) < CRASH_SKEW_MS;
+      // Events are sorted newest first, and an older one can be a deployment of the same instance.
+      const at = this.events.findIndex(isOfCrash);
+      if (at < 0 || this.events[at].crashed?.includes(crash.id)) continue;
+      this.events[at] = withCrash(this.events[at], crash);
+      this.changed("events");
+    }
   }
 
   #reviseStatuses() {

@@ -3,8 +3,8 @@
 
 import { predicate, subject } from "./changes.js";
 import { h, icon, refill } from "./dom.js";
-import { byName, count, fold, reason, since } from "./format.js";
-import { unhealthyServices } from "./health.js";
+import { byName, count, reason, since } from "./format.js";
+import { crashedCount, unhealthyServices } from "./health.js";
 import { tally } from "./store.js";
 
 /** @import { Store } from "./store.js" */
@@ -128,6 +128,7 @@ function instanceTile(store) {
   const counts = tally(instances);
   /** @type {[number, string, string][]} */
   const groups = [
+    [unhealthyServices(store).reduce((sum, { report }) => sum + crashedCount(store, report), 0), "crashed", "critical"],
     [counts.warning, "warning", "warning"],
     [counts.critical, "critical", "critical"],
     [counts.maintenance, "in maintenance", "maintenance"],
