@@ -114,9 +114,11 @@ export function describe(change) {
     return { ...event, kind: "check", subject: check.service_id || change.node, service: check.service_id ? change.service : null, text };
   }
   if (!instance) return { ...event, kind: "member", subject: change.node };
+  const ofInstance = { ...event, kind: "service", subject: instance.service.ID, ids: [instance.service.ID], service: instance.service.Service };
+  if (name === "instance-deregistered" && change.reason === "crashed") return { ...ofInstance, text: "crashed", tone: "bad" };
   // When a host fails, all its instances change at the same time and with the same text.
   const text = name === "instance-registered" ? `registered, ${instance.status}` : said.text;
-  return { ...event, kind: "service", subject: instance.service.ID, ids: [instance.service.ID], service: instance.service.Service, text, group: `${change.node}\u0000${text}` };
+  return { ...ofInstance, text, group: `${change.node}\u0000${text}` };
 }
 
 /** How long after a host's discovery its instances and checks still count as initial contents. */

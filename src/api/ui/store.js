@@ -247,7 +247,7 @@ export class Store {
     this.#markCrashes();
   }
 
-  /** The stream reports a crash as a deregistration. Only the health of the service tells them apart. */
+  /** The stream reports a crash as a deregistration, and the health of the service has its cause. */
   #markCrashes() {
     for (const crash of [...(this.healths?.values() ?? [])].flatMap((report) => report.crashes ?? [])) {
       const isOfCrash = ({ name, node, ids, at }) =>
