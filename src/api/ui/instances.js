@@ -10,6 +10,12 @@ export function link(part, name, text = name) {
   return h("a", { href: `#/${part}/${encodeURIComponent(name)}` }, text);
 }
 
+/** An address that wraps before its port rather than inside it. */
+export function address(text) {
+  const [, host, port] = /^(.*?)(:\d+)?$/s.exec(text);
+  return h("span", { class: "address" }, h("span", {}, host), port && h("span", { class: "port" }, port));
+}
+
 export function tags(list) {
   return list.length === 0 ? null : h("span", { class: "tags" }, list.map((tag) => h("span", { class: "tag" }, tag)));
 }
@@ -131,9 +137,9 @@ export function columns(store, { withService }) {
       label: "Address",
       class: "mono clip",
       value: (i) => `${endpoint(i.address, i.port)} ${i.socket}`,
-      cell: (i) => i.socket || endpoint(i.address, i.port),
+      cell: (i) => address(i.socket || endpoint(i.address, i.port)),
     },
-    ...(withService ? [] : [{ id: "tags", label: "Tags", value: (i) => i.tags.join("\n"), cell: (i) => tags(i.tags) ?? "–" }]),
+    ...(withService ? [] : [{ id: "tags", label: "Tags", value: (i) => i.tags.join("\n"), cell: (i) => tags(i.tags) }]),
     {
       id: "why",
       label: "Check",
@@ -174,7 +180,7 @@ export function instanceCard(store, instance) {
     instance.zone && ["Zone", instance.zone],
     ["Priority", String(instance.priority)],
     container && image && ["Container", `${container}, image ${image}`],
-    ["Address", h("span", { class: "mono" }, instance.socket || endpoint(instance.address, instance.port))],
+    ["Address", h("span", { class: "mono" }, address(instance.socket || endpoint(instance.address, instance.port)))],
     ["Tags", tags(instance.tags) ?? "–"],
     ["Meta", pairs(instance.meta) ?? "–"],
     inUseBecause(store, instance) && ["In use", withHostState(inUseBecause(store, instance))],

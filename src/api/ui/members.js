@@ -4,7 +4,7 @@ import { h, icon, patch, setAttribute, setText } from "./dom.js";
 import { RemoteDrains } from "./drains.js";
 import { byName, clock, count, date, fold, hasWords, plural, searchWords, shortTime, since } from "./format.js";
 import { badge } from "./header.js";
-import { checkItem, columns, nodeChecks, pairs } from "./instances.js";
+import { address, checkItem, columns, nodeChecks, pairs } from "./instances.js";
 import { parameter, selectFromUrl, setParameters } from "./range.js";
 import { severity, tally } from "./store.js";
 import { Table } from "./table.js";
@@ -68,6 +68,7 @@ export class Members {
       order: "status",
       rowClass: (instance) => `is-${instance.status}`,
       sortParameter: "instance-sort",
+      layout: "instance-rows",
       empty: "Nothing is registered here.",
     });
     this.#detail.append(this.#heading, this.#facts, this.#services, this.#instances.element, this.timeline.element);
@@ -125,7 +126,7 @@ export class Members {
         cell: (m) => this.#load(m),
         order: (a, b) => (this.#tallies.get(b.key)?.all ?? 0) - (this.#tallies.get(a.key)?.all ?? 0) || byName(a.name, b.name),
       },
-      { id: "address", label: "Address", class: "mono clip", value: (m) => m.address, cell: (m) => m.address, order: (a, b) => byName(a.address, b.address) },
+      { id: "address", label: "Address", class: "mono clip", value: (m) => m.address, cell: (m) => address(m.address), order: (a, b) => byName(a.address, b.address) },
       { id: "tags", label: "Tags", class: "optional", value: (m) => JSON.stringify([...m.tags]), cell: (m) => pairs(m.tags) ?? "–" },
       { id: "version", label: "Version", class: "mono optional", value: (m) => m.version, cell: (m) => m.version || "–" },
     ];
@@ -209,7 +210,7 @@ export class Members {
       const facts = [
         ["State", [stateBadge(member), store.isDrained(member.name) && badge("maintenance"), away(member), member.flapping && h("span", { class: "tag" }, "flapping: lookups prefer other instances")]],
         ["Round trip", member.rtt_ms === null ? "not measured yet" : `${shortTime(rtt(member))} from here`],
-        ["Address", h("span", { class: "mono" }, member.address)],
+        ["Address", h("span", { class: "mono" }, address(member.address))],
         ["Tags", pairs(member.tags) ?? "–"],
         ["Version", h("span", { class: "mono" }, member.version || "–")],
         ["Generation", [h("span", { class: "mono" }, String(member.generation)), h("span", { class: "muted" }, ` began ${born(member.generation)}`)]],

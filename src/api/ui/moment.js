@@ -6,7 +6,7 @@ import { byName, clock, count, endpoint, plural, reason, since } from "./format.
 import { badge } from "./header.js";
 import { HEALTHS, isSecondary } from "./health.js";
 import { fetchInstances, HistoryQuery, whyNotCovered } from "./history.js";
-import { link } from "./instances.js";
+import { address, link } from "./instances.js";
 import { Table } from "./table.js";
 
 /** @import { Column } from "./callers.js" */
@@ -21,8 +21,8 @@ const COLUMNS = [
   { id: "status", label: "Status", class: "tight", value, cell: (row) => badge(row.status) },
   { id: "returned", label: "Returned", value, cell: (row) => h("span", {}, row.returned ? "yes" : `no: ${row.why}`), order: (a, b) => Number(b.returned) - Number(a.returned) || byName(a.id, b.id) },
   { id: "node", label: "Node", class: "clip", value, cell: (row) => link("members", row.node) },
-  { id: "address", label: "Address", class: "mono clip", value, cell: (row) => endpoint(row.address, row.port) },
-  { id: "check", label: "Check", class: "wide", value, cell: (row) => h("span", {}, reason(row.reason ?? "–")) },
+  { id: "address", label: "Address", class: "mono clip", value, cell: (row) => address(endpoint(row.address, row.port)) },
+  { id: "why", label: "Check", class: "wide", value, cell: (row) => h("span", {}, reason(row.reason ?? "–")) },
 ];
 
 export class Moment {
@@ -40,6 +40,7 @@ export class Moment {
     /** @param {PastInstance} row */
     key: (row) => JSON.stringify([row.node, row.id]),
     order: "returned",
+    layout: "instance-rows",
     sortParameter: "moment-sort",
     rowClass: undefined,
     empty: "The agent knew of no instance.",

@@ -160,6 +160,7 @@ export class Services {
         columns: columns(store, { withService }),
         key: (instance) => instance.key,
         order: "status",
+        layout: "instance-rows",
         rowClass: (instance) => `is-${instance.status}`,
         empty,
       });

@@ -12,6 +12,7 @@ const PAGE = 100;
  * `cell(row)` (nodes or text), `order(a, b)` (only if the column is sortable) and `class`. The cells of the first
  * column are row headers. The ARIA roles are explicit, because narrow screens display rows as blocks, which removes
  * the implicit ones. The URL has the sort order in `sortParameter`, which must differ between the tables of a view.
+ * `layout` is a further CSS class.
  */
 export class Table {
   #columns;
@@ -26,7 +27,7 @@ export class Table {
   #empty;
   #onRow;
 
-  constructor({ caption, columns, key, order, rowClass, empty, sortParameter = "sort" }) {
+  constructor({ caption, columns, key, order, rowClass, empty, sortParameter = "sort", layout = "" }) {
     this.#columns = columns;
     this.#key = key;
     this.#sortParameter = sortParameter;
@@ -39,7 +40,7 @@ export class Table {
     this.#pager = this.#makePager(caption);
     this.element = h(
       "div",
-      { class: "table-frame" },
+      { class: `table-frame ${layout}`.trim() },
       h(
         "table",
         { role: "table" },
@@ -59,7 +60,7 @@ export class Table {
   }
 
   #head(column) {
-    const cell = h("th", { role: "columnheader", scope: "col", class: column.class });
+    const cell = h("th", { role: "columnheader", scope: "col", class: column.class, "data-column": column.id });
     if (column.order) {
       const sort = () => {
         const { id, isReversed } = this.#sorting();
@@ -123,7 +124,7 @@ export class Table {
     const row = h("tr", { role: "row" });
     this.#columns.forEach((column, at) => {
       const header = at === 0 ? { scope: "row", role: "rowheader" } : { role: "cell" };
-      row.append(h(at === 0 ? "th" : "td", { ...header, class: column.class, "data-label": column.label }));
+      row.append(h(at === 0 ? "th" : "td", { ...header, class: column.class, "data-label": column.label, "data-column": column.id }));
     });
     return row;
   }
