@@ -9,6 +9,7 @@ from urllib.parse import urlencode
 from agents import Cluster, free_port, poll
 from browser import Browser
 from incidents import Incidents
+from on_call import OnCall
 from page_checks import AGENT_GONE, CONTRAST, FOCUSED, NAMELESS, SHAPE, UNITS, withholds_all_clear
 from refusals import Refusals
 
@@ -314,7 +315,7 @@ class Checks:
         page.eval("document.querySelector('#skip').focus()")
         page.key("Enter")
         assert page.eval("document.activeElement.id") == "main"
-        assert page.eval("location.hash") == "#/members", "skipping does not leave the view"
+        assert page.eval("location.hash") == "#/members?sort=-name", "skipping does not leave the view"
         self.settle(page)
 
     def a_slash_searches_and_escape_leaves(self):
@@ -517,8 +518,7 @@ class Checks:
         poll("the link", lambda: own.get("/v1/catalog/datacenters") == ["us", "eu"])
         page = self.browser.page(f"http://127.0.0.1:{port}/ui/")
         page.wait("document.querySelector('#link.is-live')", "the page is live")
-        page.eval("sessionStorage.setItem('shoal-cluster', 'eu')")
-        page.go(f"http://127.0.0.1:{port}/ui/?again")
+        page.go(f"http://127.0.0.1:{port}/ui/?dc=eu")
         page.wait("document.querySelector('.tile-members dd')?.textContent === '2 alive'", "both members", patience=30)
         self.picture(page, "linked")
         assert page.eval("document.querySelector('#tab-metrics').hidden")
@@ -568,6 +568,7 @@ class Checks:
             self.events_wait_while_they_are_paused,
             self.routing_and_timelines_tell_why_an_instance_is_not_used,
             *Incidents(self, free_port).stories(),
+            *OnCall(self.cluster, self.browser, self.pictures).stories(),
             self.nothing_is_claimed_while_it_loads,
             self.the_keyboard_reaches_everything,
             self.a_slash_searches_and_escape_leaves,
