@@ -173,11 +173,11 @@ class OnCall:
 
     def url_holds_searches_filters_and_ranges(self) -> None:
         """Links within a view keep them, and the summary's links drop them."""
-        agent = self._start("n4")
+        agent = self._start("n9")
         agent.register("cart", Tags=["Zürich"])
         agent.register("mail", Check={"TTL": "3600s", "Status": "critical"})
         with self._open(agent, "") as page:
-            enter(page, "#service-search", "zurich n4")
+            enter(page, "#service-search", "zurich n9")
             enter(page, "#service-filter", "passing")
             press(page, "a.service")
             expect_text(page, ".detail h2", "cart")
@@ -186,12 +186,12 @@ class OnCall:
             press(page, ".detail .instance-rows:not([hidden]) [data-column=node] button")
             query = page.eval("location.hash.split('?')[1]")
             press(page, ".detail tbody th a")
-            page.wait(f"location.hash === '#/services/cart/n4/cart?{query}'", "the instance keeps the range")
+            page.wait(f"location.hash === '#/services/cart/n9/cart?{query}'", "the instance keeps the range")
             reload(page)
             expect_names(page, ".service-name", ["cart"])
             fields = ["#service-search", "#service-filter", ".timeline select", ".callers select"]
             values = [page.eval(f"{element(field)}.value") for field in fields]
-            assert values == ["zurich n4", "passing", "custom", "7d"], values
+            assert values == ["zurich n9", "passing", "custom", "7d"], values
             page.wait(element(".detail [data-column=node][aria-sort]"), "the sort order")
             press(page, ".tile-unavailable a")
             expect_names(page, ".detail .instance-rows tbody th a", ["mail"])
