@@ -165,7 +165,8 @@ UNITS = {
         return quantile({ count: 0, buckets: [] }, 0.5) === null;
     """,
     "what a host's failure does is told once": """
-        const { Store, EVENTS_MAX } = await import('/ui/store.js');
+        const { Store } = await import('/ui/store.js');
+        const { EVENTS_MAX } = await import('/ui/feed.js');
         const store = new Store();
         const member = (status) => ({ name: 'N1', status, tags: {}, generation: 1, address: 'a', incarnation: 0, rtt_ms: null, version: '', held: false });
         const instance = (id, status) => ({ node: 'N1', address: 'x', port: 1, status, service: { ID: id, Service: 'Web', Tags: [], Meta: {} }, checks: [] });
@@ -175,11 +176,11 @@ UNITS = {
         change(3, { kind: 'check-changed', event: 'check-of-agent', previous: 'passing', status: 'critical', check: { id: 'serfHealth', status: 'critical', service_id: null } });
         change(4, { kind: 'instance-changed', text: 'became critical', instance: instance('a', 'critical') });
         change(5, { kind: 'instance-changed', text: 'became critical', instance: instance('b', 'critical') });
-        const told = store.events.map(({ subject, text, count }) => `${subject} ${text} ${count}`);
+        const told = store.feed.events.map(({ subject, text, count }) => `${subject} ${text} ${count}`);
         if (JSON.stringify(told) !== '["a became critical 2","N1 failed 1"]') return JSON.stringify(told);
         if ([...store.services.get('web').instances.values()].some(({ status }) => status !== 'critical')) return 'status';
         for (let i = 6; i < 2000; i += 1) change(i, { kind: 'member-changed', member: member(i % 2 ? 'alive' : 'failed') });
-        if (store.events.length !== EVENTS_MAX) return store.events.length;
+        if (store.feed.events.length !== EVENTS_MAX) return store.feed.events.length;
         change(2001, { kind: 'instance-removed', instance: instance('a', null) });
         change(2002, { kind: 'instance-removed', instance: instance('b', null) });
         return store.services.size === 0 && store.instances.size === 0 && store.last === 2002;
@@ -195,7 +196,7 @@ UNITS = {
         store.takeChange(change(7, 'alive'));
         store.takeHistory([...history, change(7, 'alive')], 6);
         store.takeHistory(history, 6);
-        const told = store.events.map(({ text }) => text).join();
+        const told = store.feed.events.map(({ text }) => text).join();
         const want = '7 alive,6 left,5 alive,3 failed,2 suspect,1 alive';
         return told === want || told;
     """,
@@ -206,7 +207,7 @@ UNITS = {
         const instance = (id) => ({ node: 'n1', address: 'x', port: 1, status: 'passing', service: { ID: id, Service: 'web', Tags: [], Meta: {} }, checks: [] });
         store.takeSnapshot({ index: 1, members: [], instances: [], checks: [] });
         store.takeChange({ index: 2, at_unix_ms: 1, node: 'n1', service: 'web', kind: 'instance-added', instance: instance('a') });
-        if (store.instances.size !== 0 || store.events.length !== 1) return 'kept';
+        if (store.instances.size !== 0 || store.feed.events.length !== 1) return 'kept';
         store.takeSnapshot({ index: 1, service: 'web', instances: [instance('a'), instance('b')] });
         store.apply({ index: 2, node: 'n1', service: 'web', kind: 'instance-removed', instance: instance('a') });
         store.takeSnapshot({ index: 3, members: [], instances: [], checks: [] });

@@ -142,7 +142,8 @@ export class InitialContents {
     this.#agent = agent;
   }
 
-  includes({ at_unix_ms: at, event, node, member, instance, check }) {
+  includes(change) {
+    const { at_unix_ms: at, event, node, member, instance, check } = change;
     this.#oldestAt ??= at;
     if (!at) return true;
     const key = fold(node);

@@ -4,10 +4,10 @@
 import { predicate, subject } from "./changes.js";
 import { h, icon, refill, setAttribute, setText } from "./dom.js";
 import { EntryList, textOf, toneOf } from "./entries.js";
+import { EVENTS_MAX } from "./feed.js";
 import { count, hasWords, plural, searchable, searchWords } from "./format.js";
 import { ENTRIES_MAX, fetchEntries, HistoryQuery } from "./history.js";
 import { parameter, RangePicker, setParameters } from "./range.js";
-import { EVENTS_MAX } from "./store.js";
 
 /** @import { Entry } from "./history.js" */
 /** @import { Store } from "./store.js" */
@@ -119,7 +119,7 @@ export class Events {
   #togglePause() {
     const entries = this.#entries();
     const times = entries?.map((entry) => Math.max(entry.at_unix_ms, entry.until_unix_ms ?? 0)) ?? [Date.now()];
-    this.#paused = this.#paused === null ? { entries, untilMs: Math.max(0, ...times), eventCount: this.#store.eventCount } : null;
+    this.#paused = this.#paused === null ? { entries, untilMs: Math.max(0, ...times), eventCount: this.#store.feed.eventCount } : null;
     this.#show();
   }
 
@@ -134,8 +134,8 @@ export class Events {
   /** @returns {Entry[] | null} Newest first; `null` while they are loading. */
   #entries() {
     if (!this.#isLive()) return this.#history.result?.toReversed() ?? null;
-    if (!this.#store.hasEarlierEvents) return null;
-    return this.#store.events.map((event) => ({ ...event, event: event.name, at_unix_ms: event.at, subject: subject(event), text: predicate(event) }));
+    if (!this.#store.feed.hasEarlierEvents) return null;
+    return this.#store.feed.events.map((event) => ({ ...event, event: event.name, at_unix_ms: event.at, subject: subject(event), text: predicate(event) }));
   }
 
   /**
@@ -151,7 +151,7 @@ export class Events {
 
   #show() {
     const isPaused = this.#paused !== null;
-    const missed = this.#store.eventCount - (this.#paused?.eventCount ?? this.#store.eventCount);
+    const missed = this.#store.feed.eventCount - (this.#paused?.eventCount ?? this.#store.feed.eventCount);
     setAttribute(this.#pause, "aria-pressed", String(isPaused));
     refill(this.#pause, `${isPaused} ${missed}`, () => [icon(isPaused ? "play" : "pause"), isPaused ? "Continue" : "Pause", missed > 0 && ` (${count(missed)} new)`]);
     this.#range.element.hidden = this.#history.isUnavailable;

@@ -250,7 +250,7 @@ async function takeHistory(upTo) {
   snapshotCount += 1;
   const [run, snapshot] = [running, snapshotCount];
   const isCurrent = () => run === running && snapshot === snapshotCount;
-  store.awaitHistory();
+  store.feed.awaitHistory();
   while (isCurrent()) {
     try {
       // The polled status may still be from before a restart of the agent.
@@ -355,23 +355,12 @@ async function refreshPlaces() {
   }
 }
 
-/** The paths that return the checks on view. Passing checks are too many to request them all. */
-function outputPaths() {
-  const [view, [name, node]] = parts();
-  const paths = ["/v1/health/state/critical", "/v1/health/state/warning"];
-  const host = view === "members" ? name : node;
-  if (host !== undefined) paths.push(`/v1/health/node/${encodeURIComponent(host)}`);
-  if (view !== "services") return paths;
-  if (name !== undefined) paths.push(`/v1/health/checks/${encodeURIComponent(name)}`);
-  else if (views.services.isNarrowed && !store.large) paths.push("/v1/health/state/passing");
-  return paths;
-}
-
-/** Requests the current outputs of the checks on view. */
+/** Requests the current outputs of all failing checks, and of the passing ones on view. */
 async function refreshOutputs() {
   if (store.link.state !== "live" || !store.ready) return;
   try {
-    for (const path of outputPaths()) store.takeOutputs(await getJson(path));
+    const paths = ["/v1/health/state/critical", "/v1/health/state/warning", ...views[shown].outputPaths()];
+    for (const path of paths) store.takeOutputs(await getJson(path));
   } catch {
     // The next attempt follows soon, and the header already reports an unreachable agent.
   }

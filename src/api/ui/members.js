@@ -167,6 +167,11 @@ export class Members {
     this.#drains.close();
   }
 
+  /** The paths that return the passing checks on view. */
+  outputPaths() {
+    return this.#chosen === null ? [] : [`/v1/health/node/${encodeURIComponent(this.#chosen)}`];
+  }
+
   update(topics) {
     if (topics.has("members") || topics.has("services")) this.#show();
   }

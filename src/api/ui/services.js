@@ -1,12 +1,12 @@
 // The list of services, worst first, and beside it the instances that need attention or the selected service.
 
-import { cluster } from "./api.js";
+import { byUrgency, causeItem, causesOf, crashList, firstItems, problemItem } from "./attention.js";
 import { ServiceCallers } from "./callers.js";
 import { h, icon, keyed, patch, refill, setAttribute, setText, svg } from "./dom.js";
-import { byName, count, fold, hasWords, plural, reason, searchable, searchWords, since } from "./format.js";
+import { byName, count, fold, hasWords, plural, searchable, searchWords, since } from "./format.js";
 import { badge } from "./header.js";
 import { crashedCount, serviceHealth, unhealthyServices } from "./health.js";
-import { cardSignature, columns, instanceCard, link, nodeChecks, tags } from "./instances.js";
+import { cardSignature, columns, instanceCard, tags } from "./instances.js";
 import { parameter, selectFromUrl, setParameters } from "./range.js";
 import { severity, tally } from "./store.js";
 import { Table } from "./table.js";
@@ -44,84 +44,9 @@ function countsOf(store, name, instances) {
   return { ...counts, crashed, all: counts.all + crashed };
 }
 
-function shellWord(text) {
-  return /^[\w.-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
-}
-
-/** Where, when and how instances of a service crashed; `null` if none did. */
-function crashList(report) {
-  if (!report?.crashes?.length) return null;
-  const item = ({ node, id, cause, since_unix_ms: at }) =>
-    h("li", {}, badge("critical", "crashed"), " ", h("span", { class: "mono" }, id), " on ", link("members", node), ` ${cause} at ${since(at)}`);
-  const where = cluster() === null ? "" : ` on a host of ${cluster()}`;
-  const hint = h("p", { class: "muted" }, "A crash counts until the instance is replaced. To end it now, run ", h("code", {}, `shoal dismiss ${shellWord(report.service)}`), `${where}.`);
-  return h("div", { class: "crashes" }, h("ul", {}, report.crashes.map(item)), hint);
-}
-
 function sumOf(counts) {
   const parts = PARTS.filter((part) => counts[part] > 0).map((part) => `${count(counts[part])} ${part === "secondary" ? "not the writer" : part}`);
   return parts.join(", ") || "no instances";
-}
-
-/** Hosts with a problem of their own, which affects all their instances. The worst come first. */
-function causesOf(store) {
-  const causes = [];
-  for (const member of store.members.values()) {
-    if (store.gone.has(member.key)) continue;
-    const bad = nodeChecks(store, member.name).filter(({ status }) => status !== "passing");
-    if (store.isDrained(member.name) && member.status !== "left") {
-      const word = member.status === "alive" ? "maintenance" : "down in maintenance";
-      causes.push({ node: member.name, status: "maintenance", word, text: reason(store.drainReason(member.name)), on: 0 });
-      continue;
-    }
-    if (member.silent && !member.restarting && member.status !== "failed" && member.status !== "left") {
-      causes.push({ node: member.name, status: "suspect", word: "silent", text: "", on: 0 });
-      continue;
-    }
-    if (bad.length === 0 || member.status === "left") continue;
-    const check = bad.sort((a, b) => severity(b.status) - severity(a.status))[0];
-    const text = check.id === "serfHealth" ? "" : `${check.name || check.id}${check.output || check.notes ? `: ${reason(check.output || check.notes)}` : ""}`;
-    const status = check.id === "serfHealth" ? member.status : check.status;
-    causes.push({ node: member.name, status, text, on: 0 });
-  }
-  const byNode = new Map(causes.map((cause) => [fold(cause.node), cause]));
-  for (const instance of store.instances.values()) {
-    const cause = byNode.get(fold(instance.node));
-    if (cause && (instance.status !== "passing" || store.isAvoided(instance))) cause.on += 1;
-  }
-  return causes.sort((a, b) => severity(b.status) - severity(a.status) || byName(a.node, b.node));
-}
-
-function causeItem({ node, status, word, text, on }) {
-  return h(
-    "li",
-    { class: `cause is-${status}` },
-    h("span", { class: "cause-head" }, badge(status, word), link("members", node), text && h("span", {}, text)),
-    on > 0 && h("span", { class: "muted" }, plural(on, "instance")),
-  );
-}
-
-/** Outages come first. A vanished service follows them, because it may merely be retired. */
-function byUrgency(a, b) {
-  return severity(b.status) - severity(a.status) || (a.report.health === "vanished") - (b.report.health === "vanished");
-}
-
-/** A service that is not healthy, with the agent's reason. */
-function problemItem({ status, words, report }) {
-  return h(
-    "li",
-    { class: `cause is-${status}` },
-    h("span", { class: "cause-head" }, badge(status, words), link("services", report.service), h("span", {}, report.reason)),
-    h("span", { class: "muted" }, report.since_unix_ms > 0 && `since ${since(report.since_unix_ms)}`),
-    crashList(report),
-  );
-}
-
-/** The items for the first `limit` of `all`, and a link to the rest. */
-function firstItems(all, limit, draw, noun) {
-  const items = all.slice(0, limit).map(draw);
-  if (all.length <= limit) return items;
-  return [...items, h("li", { class: "causes-more" }, h("a", { href: "#/services?all=1" }, `Show ${plural(all.length - limit, `more ${noun}`)}`))];
 }
 
 export class Services {
@@ -211,7 +136,7 @@ export class Services {
     this.#filter = this.#filterChoice.value;
   }
 
-  get isNarrowed() {
+  #isNarrowed() {
     return this.#words.length > 0 || this.#filter !== "";
   }
 
@@ -247,6 +172,14 @@ export class Services {
   close() {
     this.#callers.open(null);
     this.timeline.open(null);
+  }
+
+  /** The paths that return the passing checks on view. */
+  outputPaths() {
+    if (this.#chosen === null) return this.#isNarrowed() && !this.#store.large ? ["/v1/health/state/passing"] : [];
+    const { service, node } = this.#chosen;
+    const ofNode = node === undefined ? [] : [`/v1/health/node/${encodeURIComponent(node)}`];
+    return [`/v1/health/checks/${encodeURIComponent(service)}`, ...ofNode];
   }
 
   update(topics) {
@@ -298,7 +231,7 @@ export class Services {
     this.#more.hidden = rows.length <= this.#limit;
     setText(this.#more, `Show more of ${count(rows.length)}`);
     const all = this.#store.large ? this.#store.names.length : this.#store.services.size;
-    const narrowed = this.isNarrowed;
+    const narrowed = this.#isNarrowed();
     // Announce the number of results only while the user searches.
     setAttribute(this.#found, "role", narrowed ? "status" : null);
     const isKnown = this.#store.large ? this.#store.hasNames : this.#store.ready;
@@ -380,7 +313,7 @@ export class Services {
 
   #showAttention() {
     const store = this.#store;
-    const narrowed = this.isNarrowed;
+    const narrowed = this.#isNarrowed();
     const causes = narrowed ? [] : causesOf(store);
     const problems = narrowed ? [] : unhealthyServices(store).sort(byUrgency);
     const limit = parameter("all") === "" ? CAUSES_MAX : Infinity;

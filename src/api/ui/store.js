@@ -1,18 +1,15 @@
 // The data of the page: members, instances, checks, the latest events and metrics. Its size is limited. Listeners are
 // notified of changes at most once per frame.
 
-import { describe, joins, merge, readCheck, readInstance, readMap, readMember, withCrash } from "./changes.js";
+import { readCheck, readInstance, readMap, readMember } from "./changes.js";
+import { Feed } from "./feed.js";
 import { fold } from "./format.js";
 
-/** Maximum number of events. A further one replaces the oldest. */
-export const EVENTS_MAX = 500;
 /** Maximum number of readings of the counters: five minutes, with one every two seconds. */
 const READINGS_MAX = 150;
 /** With more instances than this, the page requests only those of one service at a time. */
 export const INSTANCES_MAX = 10000;
 const FRAME_MS = 80;
-/** Maximum time between a crash and the event of its deregistration, which may come from different clocks. */
-const CRASH_SKEW_MS = 60000;
 /** The rule for members that are gone is the same as in `shoal doctor` (doctor/judge/failures.rs). */
 const UNFOLDED_MAX = 3;
 const SHORT_LIFE_MS = 24 * 3600 * 1000;
@@ -41,10 +38,7 @@ export class Store {
   instances = new Map();
   /** Services by folded name, each with its name and its instances by key. */
   services = new Map();
-  /** Newest first. */
-  events = [];
-  /** Total number of events, to count those that arrive during a pause. */
-  eventCount = 0;
+  feed = new Feed(() => this.changed("events"));
   status = null;
   statusAt = 0;
   /** When the pending status request was sent; `null` if there is none. */
@@ -64,8 +58,6 @@ export class Store {
   /** In a large cluster: whether the names have arrived, and the instances of the displayed service. */
   hasNames = false;
   hasChosen = false;
-  /** Whether the events from before the page was opened have arrived. */
-  hasEarlierEvents = false;
   /** The routing of the instances whose status alone would mislead, by key; `null` until it has arrived. */
   exceptions = null;
   /** For the service on view: each returned instance's fraction of the traffic from the agent's host, by key. */
@@ -80,9 +72,6 @@ export class Store {
   doubt = "not connected";
   /** Whether the linked cluster on view has stopped responding. */
   isLinkSilent = false;
-  /** Changes that wait for `takeHistory`, which decides whether they are events; `null` if it is not awaited. */
-  #heldChanges = null;
-  #initialContents = null;
   #listeners = new Set();
   #dirty = new Set();
   #timer = null;
@@ -178,48 +167,16 @@ export class Store {
   /** Applies a change from the main stream. Returns the event for it, or `null`. */
   takeChange(change) {
     this.last = change.index;
-    const event = this.#heldChanges === null ? this.#eventOf(change) : null;
-    if (event) this.#pushEvent(event);
-    this.#heldChanges?.push(change);
-    if (this.#heldChanges?.length > EVENTS_MAX) this.#heldChanges.shift();
+    const event = this.feed.takeChange(change);
     const ofInstance = change.instance || change.check?.service_id;
     if (!(this.large && ofInstance)) this.apply(change);
     return event;
   }
 
-  #eventOf(change) {
-    return this.#initialContents?.includes(change) ? null : describe(change);
-  }
-
-  /** Holds back events until the next call of `takeHistory`. The tables still follow every change. */
-  awaitHistory() {
-    this.#heldChanges = [];
-  }
-
-  /** Adds events from before the newest snapshot, except for the view's `initialContents`. They do not change the tables. */
-  takeHistory(changes, upTo, initialContents = null) {
-    this.#initialContents = initialContents;
-    const known = this.events.reduce((most, event) => Math.max(most, event.index), 0);
-    const floor = known > upTo ? 0 : known;
-    const told = [];
-    for (const change of changes.filter(({ index }) => index <= upTo)) {
-      const event = this.#eventOf(change);
-      if (!event || change.index <= floor) continue;
-      const last = told[told.length - 1];
-      if (joins(event, last)) told[told.length - 1] = merge(event, last);
-      else told.push(event);
-    }
-    const seen = new Set(this.events.map((event) => event.index));
-    const all = [...this.events, ...told.filter((event) => !seen.has(event.index))];
-    this.events = all.sort((a, b) => b.index - a.index).slice(0, EVENTS_MAX);
-    for (const change of this.#heldChanges ?? []) {
-      const event = this.#eventOf(change);
-      if (event) this.#pushEvent(event);
-    }
-    this.#heldChanges = null;
+  /** Adds events from before the newest snapshot. They do not change the tables. */
+  takeHistory(changes, upTo, initialContents) {
+    this.feed.takeHistory(changes, upTo, initialContents);
     this.#markCrashes();
-    this.hasEarlierEvents = true;
-    this.changed("events");
   }
 
   /** Whether the tables have all the instances that a view can ask for. */
@@ -247,17 +204,8 @@ export class Store {
     this.#markCrashes();
   }
 
-  /** The stream reports a crash as a deregistration, and the health of the service has its cause. */
   #markCrashes() {
-    for (const crash of [...(this.healths?.values() ?? [])].flatMap((report) => report.crashes ?? [])) {
-      const isOfCrash = ({ name, node, ids, at }) =>
-        name === "instance-deregistered" && fold(node) === fold(crash.node) && ids.includes(crash.id) && Math.abs(at - crash.since_unix_ms) < CRASH_SKEW_MS;
-      // Events are sorted newest first, and an older one can be a deployment of the same instance.
-      const at = this.events.findIndex(isOfCrash);
-      if (at < 0 || this.events[at].crashed?.includes(crash.id)) continue;
-      this.events[at] = withCrash(this.events[at], crash);
-      this.changed("events");
-    }
+    this.feed.markCrashes([...(this.healths?.values() ?? [])].flatMap((report) => report.crashes ?? []));
   }
 
   #reviseStatuses() {
@@ -373,18 +321,6 @@ export class Store {
     const service = this.services.get(name);
     service?.instances.delete(key);
     if (service?.instances.size === 0) this.services.delete(name);
-  }
-
-  #pushEvent(event) {
-    const newest = this.events[0];
-    if (joins(event, newest)) {
-      this.events[0] = merge(event, newest);
-    } else {
-      this.events.unshift(event);
-      this.eventCount += 1;
-      if (this.events.length > EVENTS_MAX) this.events.length = EVENTS_MAX;
-    }
-    this.changed("events");
   }
 
   takeStatus(status) {

@@ -144,7 +144,7 @@ function instanceTile(store) {
  * @returns {TilePart[]}
  */
 function changeTile(store) {
-  const [event] = store.events;
+  const [event] = store.feed.events;
   return [event ? { text: `${since(event.at)} ${subject(event)} ${predicate(event)}`, href: "#/events" } : { text: "–" }];
 }
 
