@@ -75,7 +75,7 @@ def claim_statuses(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[int]]:
             self.rfile.read(int(self.headers.get("Content-Length", 0)))
             self.send_response_only(statuses.pop(0) if statuses else 200)
             self.end_headers()
-            self.wfile.write(b'{"Receipt": {"Dismissed": null}, "Maintenance": null}')
+            self.wfile.write(b'{"Receipt": {"ID": "web", "Dismissed": null}, "Maintenance": null}')
 
         def do_DELETE(self) -> None:
             self.do_PUT()

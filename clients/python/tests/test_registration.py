@@ -59,11 +59,11 @@ def test_claim_says_whether_its_weight_was_given(given: int | None, sent: int) -
     claim = json.loads(body)
     assert (method, path.rpartition("/")[0]) == ("PUT", "/v1/shoal/holders")
     assert claim["Service"]["Weights"] == {"Passing": sent, "Warning": sent}
-    assert claim.get("SetsWeight", "absent") == ("absent" if given is None else True)
+    assert claim["SetsWeight"] == (given is not None)
 
 
 def test_warns_if_the_definition_checks_another_port(caplog: pytest.LogCaptureFixture) -> None:
-    definition = {"Name": "web", "Port": 1, "Check": {"TCP": "127.0.0.1:1", "Interval": "1m"}}
+    definition = {"Name": "web", "Port": 3, "Check": {"TCP": "127.0.0.1:1", "Interval": "1m"}}
     shoal.Client()._agent.put("/v1/agent/service/register", definition)  # noqa: SLF001 - no public call defines checks
     with shoal.register("web", id="web", port=2):
         assert caplog.text.count("does not cover port 2") == 1

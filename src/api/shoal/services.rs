@@ -31,7 +31,7 @@ pub(crate) async fn dismiss(call: &Call) -> HandlerResult {
     // Two dismissals at once would overwrite each other.
     let _turn = call.app.within_timeout(call.app.drain_turn.lock()).await?;
     let view = call.app.view.load();
-    let known = view.value(call.app.info.node.as_str(), DISMISSALS_KEY).map(|value| &value.bytes()[..]);
+    let known = view.value(call.app.info.node.as_str(), DISMISSALS_KEY).map(crate::view::Value::bytes);
     let list = dismissals::with(known.unwrap_or_default(), service, call.app.unix_ms());
     let key = ValueKey::new(DISMISSALS_KEY).expect("the key is valid");
     call.ask(|reply| Request::SetValue(key, Some(list.into()), reply)).await?.map_err(refused)?;

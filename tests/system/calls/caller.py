@@ -6,12 +6,11 @@ import socket
 import sys
 from contextlib import closing
 from http.client import HTTPConnection
+from typing import Any
 from urllib.request import urlopen
 
-import shoal
 
-
-def with_socket(address, timeout):
+def _with_socket(address: Any, timeout: float) -> None:
     with socket.socket() as connection:
         connection.settimeout(timeout)
         connection.connect(address)
@@ -20,58 +19,58 @@ def with_socket(address, timeout):
             raise ConnectionResetError
 
 
-async def with_uvloop(address, timeout):
+async def _with_uvloop(address: Any, timeout: float) -> None:
     reader, writer = await asyncio.wait_for(asyncio.open_connection(*address), timeout)
     with closing(writer):
         writer.write(b"POST / HTTP/1.1\r\n\r\n")
         await asyncio.wait_for(reader.readexactly(1), timeout)
 
 
-def with_http_client(address, timeout):
-    with closing(HTTPConnection(*address, timeout=timeout)) as connection:
+def _with_http_client(address: Any, timeout: float) -> None:
+    with closing(HTTPConnection(address.host, address.port, timeout=timeout)) as connection:
         connection.request("POST", "/")
         connection.getresponse().read()
 
 
-def with_urllib(address, timeout):
+def _with_urllib(address: Any, timeout: float) -> None:
     urlopen(f"http://{address}/", b"", timeout).read()
 
 
-def with_urllib3(address, timeout, method="POST"):
+def _with_urllib3(address: Any, timeout: float, method: str = "POST") -> None:
     library().request(method, f"http://{address}/", timeout=timeout)
 
 
-def with_urllib3_put(address, timeout):
-    with_urllib3(address, timeout, "PUT")
+def _with_urllib3_put(address: Any, timeout: float) -> None:
+    _with_urllib3(address, timeout, "PUT")
 
 
-def with_requests(address, timeout):
+def _with_requests(address: Any, timeout: float) -> None:
     library().post(f"http://{address}/", timeout=timeout)
 
 
-def with_httpx(address, timeout):
+def _with_httpx(address: Any, timeout: float) -> None:
     library().post(f"http://{address}/", timeout=timeout, follow_redirects=True, verify=False)
 
 
-async def with_httpx_async(address, timeout):
+async def _with_httpx_async(address: Any, timeout: float) -> None:
     async with library().AsyncClient(follow_redirects=True, verify=False) as client:
         await client.post(f"http://{address}/", timeout=timeout)
 
 
-async def with_aiohttp(address, timeout, method="POST"):
+async def _with_aiohttp(address: Any, timeout: float, method: str = "POST") -> None:
     async with library().request(method, f"http://{address}/", timeout=library().ClientTimeout(timeout)) as response:
         await response.read()
 
 
-async def with_aiohttp_put(address, timeout):
-    await with_aiohttp(address, timeout, "PUT")
+async def _with_aiohttp_put(address: Any, timeout: float) -> None:
+    await _with_aiohttp(address, timeout, "PUT")
 
 
-def with_httplib2(address, timeout):
+def _with_httplib2(address: Any, timeout: float) -> None:
     library().Http(timeout=timeout).request(f"http://{address}/", "POST")
 
 
-def with_connectrpc(address, timeout):
+def _with_connectrpc(address: Any, timeout: float) -> None:
     empty = library("google.protobuf.empty_pb2").Empty
     method = library("connectrpc.method")
     codec = library("connectrpc.compat").google_protobuf_binary_codec()
@@ -81,28 +80,28 @@ def with_connectrpc(address, timeout):
     client.execute_unary(request=empty(), method=charge)
 
 
-def with_redis(address, timeout, retries=0):
+def _with_redis(address: Any, timeout: float, retries: int = 0) -> None:
     retry = library("redis.retry").Retry(library("redis.backoff").NoBackoff(), retries)
     with library().Redis(*address, socket_timeout=timeout, socket_connect_timeout=timeout, retry=retry) as client:
         client.incr("orders")
 
 
-def with_redis_retrying(address, timeout):
+def _with_redis_retrying(address: Any, timeout: float) -> None:
     """The default also retries, but after random pauses."""
-    with_redis(address, timeout, 1)
+    _with_redis(address, timeout, 1)
 
 
-def with_psycopg(address, _timeout):
+def _with_psycopg(address: Any, _timeout: float) -> None:
     with closing(library().connect(host=address.host, port=address.port, user="app", connect_timeout=2)) as connection:
         connection.autocommit = True
         connection.cursor().execute("insert into orders default values")
 
 
-def with_psycopg2(address, timeout):
-    with_psycopg(address, timeout)
+def _with_psycopg2(address: Any, timeout: float) -> None:
+    _with_psycopg(address, timeout)
 
 
-async def with_asyncpg(address, timeout):
+async def _with_asyncpg(address: Any, timeout: float) -> None:
     connection = await library().connect(host=address.host, port=address.port, user="app", timeout=timeout)
     try:
         await connection.execute("insert into orders default values")
@@ -110,16 +109,16 @@ async def with_asyncpg(address, timeout):
         connection.terminate()
 
 
-def library(name=""):
+def library(name: str = "") -> Any:
     """Imports on demand, because all libraries together take seconds."""
     return __import__(name or sys.argv[1].partition("-")[0], fromlist=["*"])
 
 
-def call(name, *flags):
-    request = globals()[f"with_{sys.argv[1].replace('-', '_').replace('.', '_')}"]
-    with shoal.follow(name) as service:
+def _call(name: str, *flags: str) -> None:
+    request = globals()[f"_with_{sys.argv[1].replace('-', '_').replace('.', '_')}"]
+    with library("shoal").follow(name) as service:
         if inspect.iscoroutinefunction(request):
-            run = library().run if request is with_uvloop else asyncio.run
+            run = library().run if request is _with_uvloop else asyncio.run
             run(service.call_async(request, timeout=1, idempotent=bool(flags), standby=True))
         else:
             service.call(request, timeout=1, idempotent=bool(flags), standby=True)
@@ -129,7 +128,7 @@ if __name__ == "__main__":
     library()
     for line in sys.stdin:
         try:
-            call(*line.split())
+            _call(*line.split())
             print("ok", flush=True)
         except Exception as error:  # noqa: BLE001 - the test judges it
             print(repr(error), flush=True)

@@ -10,11 +10,13 @@ SILENT_HOST = "10.9.9.2"
 OK = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok"
 
 
-def redirect(target):
+def redirect(target: str) -> bytes:
+    """A whole response."""
     return f"HTTP/1.1 303 See Other\r\nLocation: {target}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n".encode()
 
 
-def postgres(kind, body=b""):
+def postgres(kind: bytes, body: bytes = b"") -> bytes:
+    """One message of Postgres's protocol."""
     return kind + struct.pack("!I", len(body) + 4) + body
 
 
@@ -55,16 +57,16 @@ class CountingServer:
             cleanup.callback(self._stop_listening)
             threading.Thread(target=self._accept, daemon=True).start()
 
-    def _stop_listening(self):
+    def _stop_listening(self) -> None:
         with suppress(OSError):
             self._listener.shutdown(socket.SHUT_RDWR)
 
-    def _accept(self):
+    def _accept(self) -> None:
         with suppress(OSError):
             while True:
                 threading.Thread(target=self._serve, args=[self._listener.accept()[0]], daemon=True).start()
 
-    def _serve(self, connection):
+    def _serve(self, connection: socket.socket) -> None:
         with closing(connection), suppress(OSError):
             if not self._read_request(connection):
                 return
@@ -78,18 +80,18 @@ class CountingServer:
                 pass
 
     @staticmethod
-    def _read_http(connection):
+    def _read_http(connection: socket.socket) -> object:
         return connection.recv(9999)
 
     @staticmethod
-    def _read_redis(connection):
+    def _read_redis(connection: socket.socket) -> object:
         while (commands := connection.recv(9999)) and b"INCR" not in commands:
             hello = b"%1\r\n+proto\r\n:3\r\n"
             connection.sendall(hello if b"HELLO" in commands else b"+OK\r\n" * commands.count(b"*"))
         return commands
 
     @staticmethod
-    def _read_postgres(connection):
+    def _read_postgres(connection: socket.socket) -> object:
         # Requests for encryption have eight bytes.
         while len(connection.recv(9999)) == 8:
             connection.sendall(b"N")

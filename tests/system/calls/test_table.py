@@ -1,8 +1,8 @@
 """Every common library of every client, against every kind of failure.
 
 A caller is run with the name of a library. Each line of its input is a service, followed by `idempotent` or nothing. It
-makes one `call` with a timeout of 1 s, and prints `ok` or the error. Each service has a primary that fails and a standby
-that works, so the first try is certain to meet the failure.
+makes one `call` with a timeout of 1 s, and prints `ok` or the error. Each service has a primary that fails and a
+standby that works, so the first try is certain to meet the failure.
 """
 
 import shutil

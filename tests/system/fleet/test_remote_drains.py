@@ -97,7 +97,7 @@ def test_local_and_remote_drains_end_separately(pair, service):
     shoal(issuer, f"maintenance on --node db-1 {service}")
     expect(pair, {"db-2"})
 
-    assert "shoal maintenance off --node db-1" in shoal(target, f"maintenance off {service}")
+    assert "shoal maintenance off --node db-1" in shoal(target, f"maintenance off {service}", 1)
     assert returned(target) == {"db-2"}
 
     shoal(target, f"maintenance on {service}")

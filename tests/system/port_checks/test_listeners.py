@@ -81,7 +81,9 @@ def test_own_host_name_is_watched_but_another_hosts_is_not(hosts, agents):
 def test_reload_withdraws_nothing_but_an_exit_does(hosts, agents, program):
     programs.debian(f"{program}:{program}")
     config = hosts[0].home / "nginx.conf"
-    config.write_text(f"daemon off; pid {config}.pid; events {{}} http {{ access_log off; server {{ listen {PORT}; }} }}")
+    config.write_text(
+        f"daemon off; pid {config}.pid; events {{}} http {{ access_log off; server {{ listen {PORT}; }} }}"
+    )
     arguments = {
         "nginx": ["-e", "stderr", "-c", config],
         "gunicorn": [f"--bind=:{PORT}", "wsgiref.simple_server:demo_app"],

@@ -44,7 +44,9 @@ def test_neither_tcp_checks_nor_a_long_outage_of_the_agent_block_a_host(sandbox)
     owner, *callers = (Agent(host, "--bind", host.address, *flags).start() for host in site.hosts)
     owner.cli("register", "db", "3306")
     for agent in callers:
-        agent.cli("register", "external", f"{site.db.address}:3306", f"--check-tcp={site.db.address}:3306", "--interval=1s")
+        agent.cli(
+            "register", "external", f"{site.db.address}:3306", f"--check-tcp={site.db.address}:3306", "--interval=1s"
+        )
     expected = [(site.db.address, 3306)]
     poll("the instance arrives", lambda: all(agent.instances("db") == expected for agent in callers))
     assert site.login_errors() == ["", ""]
