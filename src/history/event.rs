@@ -281,6 +281,7 @@ impl HistoryEvent {
                 self.health_text()
             }
             EventName::CheckAdded => format!("check {check} was added, {status}"),
+            EventName::CheckPassing if check.starts_with("_start:") => "has started".into(),
             EventName::CheckPassing | EventName::CheckWarning | EventName::CheckCritical => {
                 format!("check {check} is {status}{flaps}")
             }

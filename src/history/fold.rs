@@ -35,6 +35,8 @@ fn flap_of(event: &HistoryEvent) -> Option<(FlapKind, bool)> {
         Name::CheckPassing => (FlapKind::Check, false),
         Name::MemberSilent | Name::MemberSuspect | Name::MemberFailed => (FlapKind::Member, true),
         Name::MemberResponding | Name::MemberReturned | Name::MemberRestarted => (FlapKind::Member, false),
+        // A crash loop must not read like a series of deployments.
+        Name::InstanceDeregistered if event.reason == super::event::CRASHED => return None,
         Name::InstanceDeregistered => (FlapKind::Registration, true),
         Name::InstanceRegistered => (FlapKind::Registration, false),
         Name::InstanceHealth if event.status != "maintenance" => {

@@ -22,7 +22,7 @@ const TICK_STEPS_S = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7
 const LEGEND = [
   ["passing", "passing"],
   ["standby", "on a standby"],
-  ["agentless", "in use on a failed host"],
+  ["agentless", "usable on a failed host"],
   ["warning", "warning"],
   ["excluded", "usable, not returned"],
   ["secondary", "not the writer"],

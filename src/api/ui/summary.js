@@ -132,7 +132,7 @@ function instanceTile(store) {
     [counts.warning, "warning", "warning"],
     [counts.critical, "critical", "critical"],
     [counts.maintenance, "in maintenance", "maintenance"],
-    [instances.filter((instance) => store.isAvoided(instance)).length, "on silent or flapping hosts", "warning"],
+    [instances.filter((instance) => store.isAvoided(instance)).length, "avoided because of their host", "warning"],
     [counts.secondary, "not the writer", "secondary"],
   ];
   const problems = groups.filter(([n]) => n > 0).map(([n, word, status]) => ({ text: `${count(n)} ${word}`, status }));

@@ -87,7 +87,10 @@ impl CachedRows for ServiceShortfalls {
         let crash = |(node, id, cause, since_unix_ms)| CrashReport { node, id, cause, since_unix_ms };
         let entry = |(name, needed, lists): Self::Row| {
             let [crashes, settled] = lists.map(|list| list.into_iter().map(crash).collect());
-            (name.into(), Arc::new(ServiceShortfall { needed, crashes, settled, stops: Vec::new() }))
+            (
+                name.into(),
+                Arc::new(ServiceShortfall { needed, crashes, settled, ..ServiceShortfall::default() }),
+            )
         };
         Self::new(rows.into_iter().map(entry).collect())
     }

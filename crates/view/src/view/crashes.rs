@@ -21,6 +21,29 @@ pub struct ServiceShortfall {
     /// The hosts on which an instance was stopped since, each with the number that it has left. A new instance there is only a
     /// restart, so it replaces no crash.
     pub stops: Vec<(Folded, usize)>,
+    /// The crashes of the last five minutes, whether or not they are replaced.
+    pub recent: Vec<CrashReport>,
+}
+
+/// With this many recent crashes, an instance is in a crash loop, which is a problem even while the instance runs.
+const LOOP_MIN: usize = 3;
+
+impl ServiceShortfall {
+    /// The open crashes, and the last one of each crash loop.
+    pub(super) fn reports(&self) -> Vec<CrashReport> {
+        let is_same =
+            |one: &CrashReport, other: &CrashReport| (&one.node, &one.id) == (&other.node, &other.id);
+        let mut reports = self.crashes.clone();
+        for (position, crash) in self.recent.iter().enumerate() {
+            let count = self.recent[..=position].iter().filter(|earlier| is_same(earlier, crash)).count();
+            if count >= LOOP_MIN {
+                reports.retain(|known| !is_same(known, crash));
+                let cause = format!("{} (crash {count} in five minutes)", crash.cause);
+                reports.push(CrashReport { cause, ..crash.clone() });
+            }
+        }
+        reports
+    }
 }
 
 /// The shortfalls by the lower-case names of their services. A clone shares its memory until they change.

@@ -44,7 +44,7 @@ const STANDINGS: [(InstanceStanding, &str); 11] = [
     (InstanceStanding::Warning, "with a warning"),
     (InstanceStanding::Silent, "on a silent host"),
     (InstanceStanding::Flapping, "on a flapping host"),
-    (InstanceStanding::PortChecked, "in use on a failed host"),
+    (InstanceStanding::PortChecked, "usable on a failed host"),
     (InstanceStanding::LastResort, "kept as a last resort"),
     (InstanceStanding::Conflict, "in conflict"),
     (InstanceStanding::Critical, "critical"),
@@ -174,7 +174,7 @@ impl StandingCounts {
     ) -> ServiceHealth {
         use InstanceStanding::{Conflict, Critical, HostFailed, LastResort, Passing};
         let (crashed, settled) =
-            shortfall.map_or((0, 0), |known| (known.crashes.len(), known.settled.len() as u32));
+            shortfall.map_or((0, 0), |known| (known.reports().len(), known.settled.len() as u32));
         let has_failures =
             self.of(Critical).saturating_sub(settled) + self.of(HostFailed) + self.of(LastResort) > 0;
         match self.usable() {
@@ -284,7 +284,7 @@ impl View {
     pub fn health_report(&self, name: &str) -> Option<HealthReport> {
         let (health, since_unix_ms) = self.health(name)?;
         let crashes =
-            self.shortfalls.get(&*super::folded(name)).map(|known| known.crashes.clone()).unwrap_or_default();
+            self.shortfalls.get(&*super::folded(name)).map(|known| known.reports()).unwrap_or_default();
         let (service, reason, counts) = match self.service(name) {
             Some(service) => (
                 service.name.to_string(),

@@ -94,7 +94,7 @@ async fn hold_cart(host: HostId, port: u16) {
 }
 
 async fn crash_cart(host: HostId, port: u16) {
-    command(host, "DELETE", &format!("/v1/shoal/holders/{port}?crashed=true&signal=9"), &Value::Null).await;
+    command(host, "DELETE", &format!("/v1/shoal/holders/{port}?crashed=true&status=1"), &Value::Null).await;
 }
 
 impl AlertEpisode {

@@ -14,6 +14,8 @@ const SERVICES_MAX: usize = 1_000;
 const CRASHES_MAX: usize = 64;
 /// The old and the new version of a deployment run side by side for at most this long.
 const OVERLAP_MS: u64 = 120_000;
+/// See [`ServiceShortfall::recent`].
+const RECENT_MS: u64 = 300_000;
 /// Further hosts and services are not tracked, so the failure of a new version there counts as a crash.
 const TURNOVERS_MAX: usize = 4_096;
 
@@ -168,6 +170,7 @@ impl ViewBuilder {
                     shortfall
                         .crashes
                         .retain(|earlier| (&earlier.node, &earlier.id) != (&crash.node, &crash.id));
+                    push_bounded(&mut shortfall.recent, crash.clone());
                     push_bounded(&mut shortfall.crashes, crash);
                     for (_, left) in shortfall.stops.iter_mut().filter(|(stopped, _)| *stopped == host) {
                         *left = left.saturating_sub(1);
@@ -192,10 +195,17 @@ impl ViewBuilder {
 
     /// Ends the crashes that began at a time which `is_over` accepts for their service.
     pub(super) fn end_crashes(&mut self, is_over: impl Fn(&str, u64) -> bool) {
+        let now = self.unix_ms;
         for (service, shortfall) in Arc::clone(&self.next.shortfalls).iter() {
             let is_ended = |crash: &CrashReport| is_over(service, crash.since_unix_ms);
-            if shortfall.crashes.iter().any(is_ended) {
-                self.edit_shortfall(service, |shortfall| shortfall.end_where(is_ended));
+            let is_old = |crash: &CrashReport| crash.since_unix_ms.abs_diff(now) >= RECENT_MS;
+            if shortfall.crashes.iter().chain(&shortfall.recent).any(is_ended)
+                || shortfall.recent.iter().any(is_old)
+            {
+                self.edit_shortfall(service, |shortfall| {
+                    shortfall.recent.retain(|crash| !is_old(crash));
+                    shortfall.end_where(is_ended);
+                });
             }
         }
     }
@@ -209,7 +219,8 @@ impl ViewBuilder {
     }
 
     fn set_shortfall(&mut self, service: &Folded, shortfall: ServiceShortfall) {
-        let is_over = shortfall.crashes.is_empty() && shortfall.settled.is_empty();
+        let is_over =
+            shortfall.crashes.is_empty() && shortfall.settled.is_empty() && shortfall.recent.is_empty();
         if self.next.shortfalls.get(service).map(|known| &**known) == (!is_over).then_some(&shortfall) {
             return;
         }
@@ -237,6 +248,7 @@ impl ViewBuilder {
 impl ServiceShortfall {
     /// Ends these crashes, and needs no replacement for them.
     fn end_where(&mut self, is_ended: impl Fn(&CrashReport) -> bool) {
+        self.recent.retain(|crash| !is_ended(crash));
         for crash in self.crashes.extract_if(.., |crash| is_ended(crash)) {
             self.needed = self.needed.saturating_sub(1);
             push_bounded(&mut self.settled, crash);

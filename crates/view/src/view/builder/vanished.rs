@@ -272,8 +272,10 @@ impl ViewBuilder {
     /// What a removal means for the number of instances that its service needs.
     fn end_of(&self, removed: &RemovedInstance, loss: Option<InstanceLoss>) -> Option<InstanceEnd> {
         let RemovedInstance { service, instance, .. } = removed;
+        // A broken version does not end by SIGKILL, but a young worker that runs out of memory does.
+        let was_killed = matches!(loss, Some(InstanceLoss::Crashed(CrashCause::Signal(9))));
         let is_failed_deployment =
-            || removed.was_new && self.next.established_on(&instance.node, service) > 0;
+            || removed.was_new && !was_killed && self.next.established_on(&instance.node, service) > 0;
         let kind = match loss {
             None if !instance.is_established() => EndKind::CleanUp,
             Some(_) if !instance.is_established() => return None,

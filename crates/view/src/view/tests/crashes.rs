@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 const NODES: [&str; 4] = ["n1", "n2", "n3", "n4"];
-const KILLED: CrashCause = CrashCause::Signal(9);
+const FAILED: CrashCause = CrashCause::Status(1);
 
 /// The service `web`, on hosts whose agents all run.
 struct Shop {
@@ -54,7 +54,7 @@ impl Shop {
     }
 
     fn crash(&mut self, node: &str, id: &str) {
-        self.world.builder.remove_crashed(key(node), &InstanceId::new(id).unwrap(), KILLED);
+        self.world.builder.remove_crashed(key(node), &InstanceId::new(id).unwrap(), FAILED);
         self.stop(node, id);
     }
 
@@ -79,7 +79,7 @@ fn crashes_are_named_until_any_host_replaces_them() {
 
     assert_eq!(
         shop.world.publish().health_report("web").unwrap().reason,
-        "1 passing; 2 crashed: web on n1 was killed by signal 9, web on n2 was killed by signal 9"
+        "1 passing; 2 crashed: web on n1 exited with status 1, web on n2 exited with status 1"
     );
     shop.start("n2", "web");
     assert_eq!(shop.crashed(), ["n1"]);
@@ -110,6 +110,19 @@ fn restarted_worker_that_crashes_is_a_crash_although_it_is_new() {
 
         assert_eq!(shop.crashed(), ["n1"]);
     }
+}
+
+#[test]
+fn crash_loop_degrades_its_service_even_while_the_instance_runs() {
+    let mut shop = Shop::with(&["n1", "n2"]);
+    for expected in [0, 0, 1, 1] {
+        shop.crash("n2", "web");
+        shop.start("n2", "web");
+        shop.wait_s(20);
+        assert_eq!(shop.crashed().len(), expected);
+    }
+    shop.wait_s(300);
+    assert_eq!(shop.crashed(), [""; 0]);
 }
 
 #[test]
@@ -163,7 +176,7 @@ fn each_crash_needs_one_new_instance_whatever_else_happens() {
                         shop.stop(node, &id);
                         shop.world
                             .builder
-                            .note_late_crashes(key(node), &|listed| (listed == id).then_some(KILLED));
+                            .note_late_crashes(key(node), &|listed| (listed == id).then_some(FAILED));
                     } else {
                         shop.crash(node, &id);
                     }
