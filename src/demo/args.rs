@@ -10,12 +10,12 @@
     The lan profile is also the default for `shoal agent`, so the timings are typical of hosts in\n\
     one data centre. The fast profile (for hosts that never pause for a second) and the local\n\
     profile (for agents on one machine) detect failures in about half the time.\n\n\
-    Give --script any of these steps, separated by semicolons: kill HOST, pause HOST, restart HOST,\n\
-    unplug HOST, partition HOST,HOST, drain HOST|INSTANCE, undrain HOST|INSTANCE, crash INSTANCE, heal\n\
-    [HOST], wait DURATION, and settle, which waits until every agent has seen the changes. The hosts are\n\
+    Give --script any of these steps, separated by semicolons: power-off HOST, power-on HOST, pause HOST,\n\
+    resume HOST, restart-agent HOST, partition HOST[,HOST], drain HOST|INSTANCE, undrain HOST|INSTANCE,\n\
+    crash INSTANCE, heal [HOST], wait DURATION, and settle, which waits until every agent has seen the changes. The hosts are\n\
     n1 to n5, and the instances are listed on screen.\n\n\
     Exit status: 0, or 1 if a step failed or did not reach every agent within a minute.\n\n\
-    Examples:\n  shoal demo\n  shoal demo --plain\n  shoal demo --plain --script 'settle; kill n3; settle; heal; settle'"
+    Examples:\n  shoal demo\n  shoal demo --plain\n  shoal demo --plain --script 'settle; power-off n3; settle; heal; settle'"
 )]
 pub struct DemoArgs {
     /// Timing profile for the agents: lan, fast or local

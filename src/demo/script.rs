@@ -10,7 +10,7 @@ const STEPS_MAX: usize = 1_000;
 /// Maximum length of a single wait.
 const WAIT_MAX: Duration = Duration::from_secs(3_600);
 
-const EXPECTED: &str = "kill HOST, pause HOST, restart HOST, unplug HOST, partition HOST,HOST, drain HOST|INSTANCE, \
+const EXPECTED: &str = "power-off HOST, power-on HOST, pause HOST, resume HOST, restart-agent HOST, partition HOST[,HOST], drain HOST|INSTANCE, \
     undrain HOST|INSTANCE, crash INSTANCE, heal [HOST], wait DURATION or settle";
 
 /// What is put into maintenance.
@@ -70,9 +70,9 @@ pub(super) enum Act {
 impl fmt::Display for Act {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Kill(host) => write!(f, "kill {host}"),
+            Self::Kill(host) => write!(f, "power-off {host}"),
             Self::Pause(host) => write!(f, "pause {host}"),
-            Self::Restart(host) => write!(f, "restart {host}"),
+            Self::Restart(host) => write!(f, "restart-agent {host}"),
             Self::Unplug(host) => write!(f, "unplug {host}"),
             Self::Partition(hosts) => write!(f, "cut off {}", listed(hosts)),
             Self::Drain(target) => write!(f, "drain {target}"),
@@ -121,7 +121,8 @@ fn wanted(step: &str) -> String {
     let hosts = "a host from n1 to n5";
     let instances = || DemoInstance::all().map(DemoInstance::id).collect::<Vec<_>>().join(", ");
     match step.split_whitespace().next().unwrap_or_default() {
-        verb @ ("kill" | "pause" | "restart" | "unplug" | "heal") => format!("{verb} and {hosts}"),
+        verb @ ("power-off" | "power-on" | "kill" | "pause" | "resume" | "restart-agent" | "restart"
+        | "unplug" | "heal") => format!("{verb} and {hosts}"),
         "partition" => "partition and one to four hosts from n1 to n5, such as partition n4,n5".to_owned(),
         verb @ ("drain" | "undrain") => format!("{verb} and {hosts}, or one of {}", instances()),
         "crash" => format!("crash and one of {}", instances()),
@@ -138,15 +139,15 @@ fn parse_step(step: &str) -> Option<ScriptStep> {
     }
     let host = || what.and_then(DemoHost::named);
     Some(ScriptStep::Act(match (verb, what) {
-        ("kill", _) => Act::Kill(host()?),
+        ("power-off" | "kill", _) => Act::Kill(host()?),
         ("pause", _) => Act::Pause(host()?),
-        ("restart", _) => Act::Restart(host()?),
+        ("restart-agent" | "restart", _) => Act::Restart(host()?),
         ("unplug", _) => Act::Unplug(host()?),
         ("partition", Some(hosts)) => Act::Partition(side(hosts)?),
         ("drain", Some(target)) => Act::Drain(MaintenanceTarget::named(target)?),
         ("undrain", Some(target)) => Act::Undrain(MaintenanceTarget::named(target)?),
         ("crash", Some(id)) => Act::Crash(DemoInstance::named(id)?),
-        ("heal", Some(name)) => Act::Heal(Some(DemoHost::named(name)?)),
+        ("heal" | "power-on" | "resume", Some(name)) => Act::Heal(Some(DemoHost::named(name)?)),
         ("heal", None) => Act::Heal(None),
         ("wait", Some(time)) => {
             return parse_duration(time).filter(|time| *time <= WAIT_MAX).map(ScriptStep::Wait);

@@ -46,6 +46,7 @@ const KINDS: &[&str] = &[
     "slow_cpu",
     "partition",
     "isolate",
+    "cut",
     "cut_one_way",
     "loss_in",
     "loss_out",
@@ -59,6 +60,17 @@ const KINDS: &[&str] = &[
     "put_value",
     "hostile",
     "network",
+];
+
+/// The sandbox's word for each of these faults, which the manual uses.
+const SANDBOX_WORDS: [(&str, &str); 7] = [
+    ("power-off", "power_off"),
+    ("power-on", "start"),
+    ("kill-agent", "crash"),
+    ("start-agent", "start"),
+    ("restart-agent", "restart"),
+    ("lose", "loss"),
+    ("slow", "delay"),
 ];
 
 /// Faults that can affect one node after the other, `apart` from each other.
@@ -146,8 +158,11 @@ impl<'a> Faults<'a> {
         number: u64,
         parts: &mut IdleParts,
     ) -> Result<(), ScenarioFault> {
-        let kind = reader.word("do", KINDS)?;
-        let Some(kind) = kind else { return Err(reader.fault("do", format!("one of {}", KINDS.join(", ")))) };
+        let words: Vec<&str> = SANDBOX_WORDS.iter().map(|(word, _)| word).chain(KINDS).copied().collect();
+        let Some(word) = reader.word("do", &words)? else {
+            return Err(reader.fault("do", format!("one of {}", words.join(", "))));
+        };
+        let kind = SANDBOX_WORDS.iter().find(|(known, _)| *known == word).map_or(word, |(_, kind)| kind);
         let mut schedule = FaultSchedule::read(reader, self.lasts, self.seed, number)?;
         self.draw = schedule.draw();
         let mut effect = self.effect(reader, kind, number)?;
@@ -318,7 +333,7 @@ impl<'a> Faults<'a> {
             "drain" => self.drain(reader),
             "promote" => self.promote(reader),
             "block" | "clog" | "starve" | "slow_cpu" => self.overload(reader, kind),
-            "partition" | "isolate" | "cut_one_way" | "loss_in" | "loss_out" | "loss" | "delay" => {
+            "partition" | "isolate" | "cut" | "cut_one_way" | "loss_in" | "loss_out" | "loss" | "delay" => {
                 self.impaired = true;
                 let label = format!("fault {number}");
                 let links = self.links(reader, kind)?;
@@ -460,6 +475,10 @@ impl<'a> Faults<'a> {
             "isolate" => {
                 let hosts = self.hosts(reader, "nodes")?;
                 Ok(vec![Links::Into(hosts.clone()), Links::OutOf(hosts)])
+            }
+            "cut" => {
+                let (from, to) = (self.hosts(reader, "from")?, self.hosts(reader, "to")?);
+                Ok(vec![Links::OneWay(from.clone(), to.clone()), Links::OneWay(to, from)])
             }
             "loss_in" => Ok(vec![Links::Into(self.hosts(reader, "nodes")?)]),
             "loss_out" => Ok(vec![Links::OutOf(self.hosts(reader, "nodes")?)]),
