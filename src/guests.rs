@@ -70,12 +70,11 @@ impl GuestAgent {
         let Some(runtime) = self.runtime.0.as_ref().filter(|_| !self.network.is_paused(self.number)) else {
             return;
         };
-        let (network, number) = (Arc::clone(&self.network), self.number);
-        network.set_paused(number, true);
+        let wait_for_end = self.network.begin_pause(self.number);
         let (confirm, paused) = oneshot::channel();
         runtime.spawn(async move {
             confirm.send(()).ok();
-            network.wait_for(number);
+            wait_for_end();
         });
         paused.await.ok();
     }

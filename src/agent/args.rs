@@ -119,6 +119,10 @@ pub struct AgentArgs {
     /// [`Self::with_environment`], so that the environment does not affect an agent inside another program.
     #[arg(skip)]
     pub environment: Vec<(String, String)>,
+
+    /// Ignores the settings of files that would reach outside a sandbox.
+    #[arg(skip)]
+    pub is_sandboxed: bool,
 }
 
 impl AgentArgs {

@@ -11,12 +11,18 @@ thread_local! {
 pub(crate) struct GuestHost {
     pub(crate) name: &'static str,
     pub(super) boot_id: &'static str,
+    /// Added to the environment of the programs that its agent runs.
+    pub(crate) environment: &'static [(String, String)],
 }
 
 impl GuestHost {
-    /// Leaks both texts, because a boot ID otherwise lasts as long as the process.
-    pub(crate) fn boot(name: &str) -> Self {
-        Self { name: name.to_owned().leak(), boot_id: format!("{:x}", super::random::<u64>()).leak() }
+    /// Leaks its texts, because a boot ID otherwise lasts as long as the process.
+    pub(crate) fn boot(name: &str, environment: &std::collections::BTreeMap<String, String>) -> Self {
+        Self {
+            environment: Vec::from_iter(environment.clone()).leak(),
+            name: name.to_owned().leak(),
+            boot_id: format!("{:x}", super::random::<u64>()).leak(),
+        }
     }
 
     pub(crate) fn current() -> Option<Self> {

@@ -2,6 +2,8 @@
 
 use super::hosts::PowerState;
 use super::processes;
+use super::timeline::Timeline;
+use crate::console::table::{cut, on_one_line};
 use crate::os;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -16,6 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 pub(super) const MARK: &str = "_SANDBOX_RUN";
 /// Somebody may have suspended the wrapper itself.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(5);
+const COMMAND_CHARS_MAX: usize = 160;
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum WrapperMessage {
@@ -53,10 +56,21 @@ pub(super) struct SandboxApplication {
 }
 
 impl SandboxApplication {
-    pub(super) fn new(stream: MessageStream, command: String, mark: u64) -> Self {
+    pub(super) fn new(
+        stream: MessageStream,
+        command: String,
+        mark: u64,
+        host: String,
+        timeline: Timeline,
+    ) -> Self {
         let (orders, received) = mpsc::unbounded_channel();
-        let status = Arc::default();
-        tokio::spawn(attend(stream, received, Arc::clone(&status), mark));
+        let (status, command) =
+            (Arc::<OnceLock<u8>>::default(), cut(&on_one_line(&command), COMMAND_CHARS_MAX));
+        let (ended, shown) = (Arc::clone(&status), command.clone());
+        tokio::spawn(async move {
+            attend(stream, received, Arc::clone(&ended), mark).await;
+            timeline.record(&host, &describe_end(ended.get().copied(), &shown));
+        });
         Self { command, orders, status }
     }
 
@@ -74,12 +88,17 @@ impl SandboxApplication {
     }
 
     pub(super) fn describe(&self) -> String {
-        let command = crate::console::table::cut(&crate::console::table::on_one_line(&self.command), 160);
         match self.status.get() {
-            Some(status) => format!("exited with status {status}: {command}"),
-            None if self.has_ended() => format!("was killed, or could not start: {command}"),
-            None => format!("runs: {command}"),
+            None if !self.has_ended() => format!("runs: {}", self.command),
+            status => describe_end(status.copied(), &self.command),
         }
+    }
+}
+
+fn describe_end(status: Option<u8>, command: &str) -> String {
+    match status {
+        Some(status) => format!("exited with status {status}: {command}"),
+        None => format!("was killed, or could not start: {command}"),
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub(super) const DIRECTORY_VARIABLE: &str = "SANDBOX_DIRECTORY";
+pub(super) const PROFILES: [&str; 4] = ["local", "fast", "lan", "wan"];
 const HOSTS_MAX: usize = 16;
 /// A name is part of a socket's path.
 const NAME_BYTES_MAX: usize = 24;
@@ -17,7 +18,7 @@ const NAME_BYTES_MAX: usize = 24;
     Ctrl-C, when its parent exits, or when a pipe on its standard input closes. See docs/testing.md.\n\n\
     Examples:\n  shoal sandbox --hosts web,main,spare\n  \
     shoal sandbox exec main -- ./payment\n  shoal sandbox power-off main\n  \
-    shoal sandbox --isolate -- ./failover-test.sh"
+    shoal sandbox --isolate -- ./failover-test.sh\n  shoal sandbox explore sandbox.toml"
 )]
 pub struct SandboxArgs {
     #[command(subcommand)]
@@ -32,10 +33,18 @@ pub struct SandboxArgs {
     pub(super) isolate: bool,
 
     /// Timings of failure detection; agents in production default to lan
-    #[arg(long, value_name = "NAME", default_value = "local", value_parser = ["local", "fast", "lan", "wan"])]
+    #[arg(long, value_name = "NAME", default_value = "local", value_parser = PROFILES)]
     pub(super) profile: String,
 
-    /// What the agents log [default: warn at a terminal or with a script, otherwise info]
+    /// Directory with a host's definitions and settings, as in production; without HOSTS=, for all hosts; repeatable
+    #[arg(long, value_name = "[HOSTS=]DIR")]
+    pub(super) config_dir: Vec<String>,
+
+    /// Variable for applications and script checks; $SANDBOX_DISK and $SANDBOX_IP stand for their host's; repeatable
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    pub(super) env: Vec<(String, String)>,
+
+    /// What the agents log [default: error with a script, warn at a terminal, otherwise info]
     #[arg(long, value_name = "LEVEL", value_parser = ["off", "error", "warn", "info", "debug"])]
     pub(super) log_level: Option<String>,
 
@@ -48,8 +57,28 @@ pub struct SandboxArgs {
     pub(super) script: Vec<OsString>,
 }
 
+impl SandboxArgs {
+    /// The directories of `--config-dir` for this host.
+    pub(super) fn config_dirs_of(&self, host: &str) -> anyhow::Result<Vec<PathBuf>> {
+        let mut directories = Vec::new();
+        for item in &self.config_dir {
+            let (names, path) =
+                item.split_once('=').filter(|(names, _)| !names.contains('/')).unwrap_or((host, item));
+            if let Some(unknown) =
+                names.split(',').find(|name| self.hosts.iter().all(|known| known.name != *name))
+            {
+                anyhow::bail!("--config-dir {item}: {unknown:?} is no host: expected names from --hosts");
+            }
+            directories.extend(names.split(',').any(|name| name == host).then(|| path.into()));
+        }
+        Ok(directories)
+    }
+}
+
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum SandboxCommand {
+    /// Try each single fault against an application, and print which ones take it down
+    Explore(super::explore::ExploreArgs),
     /// Run a command as an application of a host
     Exec {
         #[command(flatten)]
@@ -145,7 +174,7 @@ pub(super) enum SandboxCommand {
         #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = duration)]
         timeout: Duration,
     },
-    /// Print each host's faults, applications and lookups
+    /// Print the timeline, and each host's faults, applications and lookups
     Report,
 }
 
@@ -161,7 +190,7 @@ pub(super) struct HostSpec {
     pub(super) zone: Option<String>,
 }
 
-fn duration(text: &str) -> Result<Duration, &'static str> {
+pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
     crate::model::parse_duration(text).ok_or("expected a duration such as 10s")
 }
 
@@ -173,12 +202,17 @@ fn percentage(text: &str) -> Result<f64, &'static str> {
     }
 }
 
+fn variable(text: &str) -> Result<(String, String), &'static str> {
+    let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
+    parts.map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or("expected NAME=VALUE")
+}
+
 fn target(text: &str) -> Result<(String, u16), &'static str> {
     let parts = text.rsplit_once(':').and_then(|(host, port)| Some((host.to_owned(), port.parse().ok()?)));
     parts.ok_or("expected a host and a port, such as web:80")
 }
 
-fn hosts(text: &str) -> Result<Box<[HostSpec]>, String> {
+pub(super) fn hosts(text: &str) -> Result<Box<[HostSpec]>, String> {
     let items: Vec<String> = match text.parse::<usize>() {
         Ok(count) => (1..=count.min(HOSTS_MAX + 1)).map(|number| format!("n{number}")).collect(),
         Err(_) => text.split(',').map(|item| item.trim().to_owned()).collect(),

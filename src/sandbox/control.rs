@@ -5,6 +5,8 @@ use super::faults::NetworkFaults;
 use super::hosts::{HostFault, SandboxCluster};
 use super::isolation;
 use super::lookups::{self, WaitTimeout};
+use super::timeline::Timeline;
+use crate::console::table::cut;
 use anyhow::{Context as _, bail, ensure};
 use axum::Router;
 use bytes::Bytes;
@@ -18,11 +20,14 @@ use subtle::ConstantTimeEq as _;
 use tokio::sync::Mutex;
 
 const DELAY_S_MAX: f64 = 60.0;
+/// An error repeats the request's values, which can be huge.
+const ERROR_CHARS_MAX: usize = 2_000;
 
 pub(super) struct SandboxState {
     pub(super) description: SandboxDescription,
     /// Faults take turns.
     pub(super) cluster: Arc<Mutex<SandboxCluster>>,
+    pub(super) timeline: Timeline,
     /// Begins each path, because every user of the machine can reach the port.
     pub(super) secret: String,
 }
@@ -87,14 +92,19 @@ async fn respond(sandbox: Arc<SandboxState>, method: Method, uri: Uri, body: Byt
     match carry_out(&sandbox, &path, &body).await {
         Ok(text) => (StatusCode::OK, text),
         Err(error) if error.is::<WaitTimeout>() => (StatusCode::CONFLICT, format!("{error}\n")),
-        Err(error) => (StatusCode::BAD_REQUEST, format!("{error:#}\n")),
+        Err(error) => (StatusCode::BAD_REQUEST, format!("{}\n", cut(&format!("{error:#}"), ERROR_CHARS_MAX))),
     }
 }
 
 async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow::Result<String> {
     let description = &sandbox.description;
+    let record = |fault: &str| sandbox.timeline.record_fault(fault);
     match *path {
         ["report"] => return Ok(lookups::report(sandbox).await),
+        ["timeline"] => return Ok(serde_json::to_string(&sandbox.timeline.copy())?),
+        ["traffic"] => {
+            return Ok(serde_json::to_string(&Vec::from_iter(sandbox.cluster.lock().await.traffic()))?);
+        }
         ["hosts", name, "wait"] => {
             let request = parse(body, r#"{"service": "db", "on": ["n2"]}"#)?;
             return lookups::wait(sandbox, description.host(name)?, request).await;
@@ -108,7 +118,7 @@ async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow
                 "delay of {delay_s} s: expected 0 to {DELAY_S_MAX} s"
             );
             let delay = Duration::from_secs_f64(delay_s);
-            tracing::info!("slow {name} {delay:?}");
+            record(&format!("slow {name} {delay:?}"));
             change_faults(sandbox, |faults| faults.hosts[number].delay = delay).await;
         }
         ["hosts", name, "lose"] => {
@@ -116,7 +126,7 @@ async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow
                 (description.number_of(name)?, parse(body, r#"{"share": 0.3}"#)?);
             require_isolation(description, "lose")?;
             ensure!((0.0..=1.0).contains(&share), "share {share}: expected 0 to 1, such as 0.3 for 30%");
-            tracing::info!("lose {name} {share}");
+            record(&format!("lose {name} {}%", (share * 100.0) as f32));
             change_faults(sandbox, |faults| faults.hosts[number].loss = share).await;
         }
         ["hosts", name, "forward"] => {
@@ -131,13 +141,16 @@ async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow
         ["hosts", name, word] => {
             let (number, fault) =
                 (description.number_of(name)?, serde_json::from_value::<HostFault>(word.into())?);
-            tracing::info!("{word} {name}");
+            record(&format!("{word} {name}"));
             sandbox.cluster.lock().await.apply(number, fault).await?;
         }
         ["partition"] => {
             let PartitionRequest { groups } = parse(body, r#"{"groups": [["n1"]]}"#)?;
             let sides = sides(description, &groups)?;
-            tracing::info!("partition {groups:?}");
+            record(&format!(
+                "partition {}",
+                Vec::from_iter(groups.iter().map(|group| group.join(","))).join(" ")
+            ));
             change_faults(sandbox, |faults| {
                 faults.hosts.iter_mut().zip(sides).for_each(|(host, side)| host.side = side);
             })
@@ -148,7 +161,7 @@ async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow
             let (sender, receiver) = (description.number_of(&from)?, description.number_of(&to)?);
             require_isolation(description, "cut")?;
             ensure!(sender != receiver, "host {from:?} is listed twice: expected two hosts");
-            tracing::info!(one_way, "cut {from} {to}");
+            record(&format!("cut {from} {to}{}", if one_way { " --one-way" } else { "" }));
             change_faults(sandbox, |faults| {
                 faults.cuts.insert((sender, receiver));
                 if !one_way {
@@ -158,7 +171,7 @@ async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow
             .await;
         }
         ["heal"] => {
-            tracing::info!("heal");
+            record("heal");
             change_faults(sandbox, NetworkFaults::heal).await;
         }
         ["expose"] => {

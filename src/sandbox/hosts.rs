@@ -1,21 +1,25 @@
 //! The hosts of a sandbox, and what each fault does to them.
 
 use super::applications::SandboxApplication;
-use super::args::HostSpec;
+use super::args::{HostSpec, SandboxArgs};
 use super::directory::{HostDescription, KEY_FILE};
 use super::faults::{NetworkFaults, UplinkFaults};
 use super::isolation::{self, IsolatedNetwork, NetworkStack};
-use crate::agent::AgentArgs;
+use super::timeline::Timeline;
+use crate::agent::{AgentArgs, AgentConfig};
+use crate::client::{Client, LookupPurpose};
 use crate::edge::guest::GuestHost;
 use crate::guests::GuestAgent;
 use crate::testing::Network;
 use anyhow::{Context as _, bail};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use std::net::Ipv4Addr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinSet;
 
 /// How long an agent may take to release its ports on a busy machine.
 const END_MAX: Duration = Duration::from_secs(5);
@@ -46,10 +50,16 @@ pub(super) enum HostFault {
 
 pub(super) struct SandboxHost {
     boot: GuestHost,
-    /// After the first start, these have the ports that the kernel has chosen.
+    /// After the first start, these have the gossip port that the kernel has chosen.
     args: AgentArgs,
     agent: Option<GuestAgent>,
+    /// Records the agent's lookups.
+    follower: JoinSet<()>,
     power: PowerState,
+    /// Other hosts may still return the instances of an earlier boot.
+    pub(super) has_rebooted: bool,
+    /// The environment of its applications and script checks.
+    env: BTreeMap<String, String>,
     pub(super) applications: Vec<SandboxApplication>,
 }
 
@@ -86,6 +96,7 @@ impl SandboxHost {
     }
 
     async fn kill_agent(&mut self) {
+        self.follower = JoinSet::new();
         if let Some(agent) = self.agent.take() {
             agent.kill(END_MAX).await;
         }
@@ -105,11 +116,21 @@ pub(super) struct SandboxCluster {
     /// Pauses agents. Without `isolated`, it also cuts their traffic.
     network: Arc<Network>,
     pub(super) isolated: Option<IsolatedNetwork>,
+    pub(super) timeline: Timeline,
+    /// What the user should know about the hosts' configuration.
+    pub(super) notes: BTreeSet<String>,
 }
 
 impl SandboxCluster {
     pub(super) fn new(isolated: Option<IsolatedNetwork>) -> Self {
-        Self { hosts: Vec::new(), faults: NetworkFaults::default(), network: Arc::default(), isolated }
+        Self {
+            hosts: Vec::new(),
+            faults: NetworkFaults::default(),
+            network: Arc::default(),
+            isolated,
+            timeline: Timeline::new(),
+            notes: BTreeSet::new(),
+        }
     }
 
     /// Boots a further host, which joins the others. The test reaches its agent at the loopback address `outer`.
@@ -117,14 +138,14 @@ impl SandboxCluster {
         &mut self,
         spec: &HostSpec,
         outer: Ipv4Addr,
-        profile: &str,
+        flags: &SandboxArgs,
         directory: &Path,
     ) -> anyhow::Result<HostDescription> {
         let (name, number) = (spec.name.clone(), self.hosts.len());
         let socket = directory.join(format!("{name}.sock"));
-        let (ip, http, dns) = match self.isolated {
+        let (ip, mut http, mut dns) = match self.isolated {
             Some(_) => (isolation::address_of(number), isolation::AGENT_HTTP, isolation::AGENT_DNS),
-            None => (outer, (outer, 0).into(), (outer, 0).into()),
+            None => (outer, free_port(outer, 20_000..26_000)?, free_port(outer, 26_000..32_000)?),
         };
         let args = AgentArgs {
             node: Some(name.clone()),
@@ -135,28 +156,44 @@ impl SandboxCluster {
             socket: Some(socket.clone()),
             data_dir: Some(directory.join(&name)),
             key_file: Some(directory.join(KEY_FILE)),
-            profile: Some(profile.to_owned()),
+            profile: Some(flags.profile.clone()),
+            config_dirs: flags.config_dirs_of(&name)?,
+            enable_local_script_checks: true,
+            is_sandboxed: true,
             tags: spec.zone.iter().map(|zone| format!("zone={zone}")).collect(),
             ..AgentArgs::default()
         };
-        let (boot, power) = (GuestHost::boot(&name), PowerState::Off);
-        self.hosts.push(SandboxHost { boot, args, agent: None, power, applications: Vec::new() });
-        self.faults.hosts.push(UplinkFaults::default());
-        self.apply(number, HostFault::PowerOn).await?;
-        let SandboxHost { agent, args, .. } = &mut self.hosts[number];
-        let running = &agent.as_ref().expect("it has just started").running;
-        let (mut http, mut dns) = running.http().zip(running.dns()).expect("both are configured");
-        [args.bind, args.http, args.dns] =
-            [running.gossip_addr(), http, dns].map(|addr| Some(addr.to_string()));
-
-        let env = [
+        let config = AgentConfig::load(&args).with_context(|| format!("the configuration of {name}"))?;
+        self.notes.extend(config.remarks().iter().map(ToString::to_string));
+        let disk = directory.join(format!("{name}.disk"));
+        std::fs::create_dir(&disk)?;
+        let (disk, address) = (disk.display().to_string(), ip.to_string());
+        let expanded = |value: &str| value.replace("$SANDBOX_DISK", &disk).replace("$SANDBOX_IP", &address);
+        let mut env: BTreeMap<_, _> =
+            flags.env.iter().map(|(name, value)| (name.clone(), expanded(value))).collect();
+        let own = [
             ("SHOAL_SOCKET", socket.display().to_string()),
             ("CONSUL_HTTP_ADDR", http.to_string()),
             ("SANDBOX_HOST", name.clone()),
-            ("SANDBOX_IP", ip.to_string()),
+            ("SANDBOX_IP", address),
             ("SANDBOX_DNS", dns.to_string()),
+            ("SANDBOX_DISK", disk),
         ];
-        let env = env.map(|(variable, value)| (variable.to_owned(), value)).into();
+        env.extend(own.map(|(variable, value)| (variable.to_owned(), value)));
+        self.hosts.push(SandboxHost {
+            boot: GuestHost::boot(&name, &env),
+            args,
+            agent: None,
+            follower: JoinSet::new(),
+            power: PowerState::Off,
+            has_rebooted: false,
+            env: env.clone(),
+            applications: Vec::new(),
+        });
+        self.faults.hosts.push(UplinkFaults::default());
+        self.apply(number, HostFault::PowerOn).await?;
+        let SandboxHost { agent, args, .. } = &mut self.hosts[number];
+        args.bind = Some(agent.as_ref().expect("it has just started").running.gossip_addr().to_string());
         if let Some(network) = &mut self.isolated {
             http = network.reach_agent(number, http, outer)?;
             dns = network.reach_agent(number, dns, outer)?;
@@ -174,13 +211,14 @@ impl SandboxCluster {
         let host = &mut self.hosts[number];
         match (fault, host.power) {
             (HostFault::PowerOff, _) => {
+                host.has_rebooted = true;
                 if let Some(network) = &mut self.isolated {
                     network.power_off(number);
                 }
                 self.set_power(number, PowerState::Off).kill_everything().await;
             }
             (HostFault::PowerOn, PowerState::Off) => {
-                host.boot = GuestHost::boot(host.boot.name);
+                host.boot = GuestHost::boot(host.boot.name, &host.env);
                 if let Some(network) = &mut self.isolated {
                     network.power_on(number)?;
                 }
@@ -227,6 +265,19 @@ impl SandboxCluster {
         }
     }
 
+    /// The frames that each host has sent to the applications of each other one.
+    pub(super) fn traffic(&self) -> BTreeMap<(usize, usize), u64> {
+        let mut traffic = BTreeMap::new();
+        for ((from, server), frames) in self.isolated.iter().flat_map(IsolatedNetwork::traffic) {
+            let gossip =
+                self.hosts[server.host].args.bind.as_ref().and_then(|bind| bind.parse::<SocketAddr>().ok());
+            if !(server.is_udp && gossip.is_some_and(|gossip| gossip.port() == server.port)) {
+                *traffic.entry((from, server.host)).or_default() += frames;
+            }
+        }
+        traffic
+    }
+
     /// The network of an isolated host that is not off.
     pub(super) fn stack(&self, number: usize) -> Option<Arc<NetworkStack>> {
         self.isolated.as_ref()?.stack(number)
@@ -261,9 +312,24 @@ impl SandboxCluster {
             host.kill_agent().await;
             host.args.join = join;
             let started = GuestAgent::start(&host.args, &self.network, number, prepare_thread).await;
-            host.agent =
-                Some(started.with_context(|| format!("cannot start the agent of {}", host.boot.name))?);
+            let agent = started.with_context(|| format!("cannot start the agent of {}", host.boot.name))?;
+            let client = Client::connect(agent.running.socket())?.with_purpose(LookupPurpose::Monitor);
+            host.follower.spawn(self.timeline.clone().follow(
+                host.boot.name.to_owned(),
+                client,
+                agent.running.api().view().clone(),
+            ));
+            host.agent = Some(agent);
         }
         Ok(())
     }
+}
+
+/// A port that is free for TCP and UDP. Script checks must know an agent's ports before it starts, and only this sandbox uses `ip`.
+/// The `range` must be below the one from which the kernel assigns ports.
+fn free_port(ip: Ipv4Addr, range: std::ops::Range<u16>) -> anyhow::Result<SocketAddr> {
+    let candidates = (0..1_000).map(|_| SocketAddr::from((ip, rand::random_range(range.clone()))));
+    let mut free =
+        candidates.filter(|address| TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok());
+    free.next().with_context(|| format!("no port is free on {ip}"))
 }

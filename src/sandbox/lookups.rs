@@ -4,7 +4,7 @@ use super::control::SandboxState;
 use super::directory::HostDescription;
 use super::faults::NetworkFaults;
 use super::isolation::NetworkStack;
-use crate::client::{Client, Error, LookupPurpose};
+use crate::client::{Client, Endpoint, Error, LookupPurpose, Query};
 use crate::console::table::on_one_line;
 use crate::history::RoutingRow;
 use crate::model::CatalogState;
@@ -33,7 +33,7 @@ pub(super) struct WaitRequest {
 #[error("{0}")]
 pub(super) struct WaitTimeout(String);
 
-fn client(host: &HostDescription) -> Result<Client, Error> {
+pub(super) fn client(host: &HostDescription) -> Result<Client, Error> {
     Ok(Client::connect(&host.socket)?.with_purpose(LookupPurpose::Monitor))
 }
 
@@ -71,10 +71,13 @@ pub(super) async fn wait(
         let last = match timeout_at(deadline.max(Instant::now() + CALL_MAX), client.resolve(&service)).await {
             Ok(Ok(found)) => {
                 let hosts: BTreeSet<String> = found.iter().map(|endpoint| endpoint.node.clone()).collect();
-                if on.as_ref().map_or(!hosts.is_empty(), |wanted| *wanted == hosts) {
+                if !on.as_ref().map_or(!hosts.is_empty(), |wanted| *wanted == hosts) {
+                    format!("finds {service} on {}", listed(&hosts))
+                } else if let Some(node) = rebooted_without(sandbox, &service, &found).await {
+                    format!("finds {service} on {node} only from before that host's reboot")
+                } else {
                     return Ok(found.iter().map(|endpoint| format!("{endpoint}\n")).collect());
                 }
-                format!("finds {service} on {}", listed(&hosts))
             }
             Ok(Err(error)) => format!("cannot look up {service} ({error})"),
             Err(_) => format!("gets no answer for {service}"),
@@ -95,6 +98,34 @@ pub(super) async fn wait(
     .into())
 }
 
+/// The host of one of these instances, if it has rebooted and its own agent does not consider the instance usable.
+async fn rebooted_without<'a>(
+    sandbox: &SandboxState,
+    service: &str,
+    found: &'a [Endpoint],
+) -> Option<&'a str> {
+    for Endpoint { node, id, .. } in found {
+        let Ok(number) = sandbox.description.number_of(node) else { continue };
+        let cluster = sandbox.cluster.lock().await;
+        if !cluster.hosts[number].has_rebooted || cluster.hosts[number].outage().is_some() {
+            continue;
+        }
+        let (owner, own) = (
+            client(&sandbox.description.hosts[number]).ok()?,
+            Query { node: Some(node.clone()), ..Query::default() },
+        );
+        let instances = timeout(CALL_MAX, owner.health(service, &own))
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .unwrap_or_default();
+        if !instances.iter().any(|instance| instance.service.id == *id && instance.health().is_usable()) {
+            return Some(node);
+        }
+    }
+    None
+}
+
 fn listed(hosts: &BTreeSet<String>) -> String {
     if hosts.is_empty() {
         "no host".to_owned()
@@ -103,7 +134,7 @@ fn listed(hosts: &BTreeSet<String>) -> String {
     }
 }
 
-/// Describes each host with its faults and applications, and what its lookups return and exclude.
+/// The timeline, and then each host with its faults and applications, and what its lookups return and exclude.
 pub(super) async fn report(sandbox: &SandboxState) -> String {
     let cluster = sandbox.cluster.lock().await;
     let hosts = &sandbox.description.hosts;
@@ -120,7 +151,7 @@ pub(super) async fn report(sandbox: &SandboxState) -> String {
             );
         }
     }
-    lines.join("\n") + "\n"
+    sandbox.timeline.copy().show() + &lines.join("\n") + "\n"
 }
 
 fn describe_faults(faults: &NetworkFaults, number: usize, hosts: &[HostDescription]) -> Vec<String> {

@@ -16,6 +16,7 @@ mod applications;
 mod args;
 mod control;
 mod directory;
+mod explore;
 mod faults;
 mod hosts;
 mod isolation;
@@ -24,6 +25,7 @@ mod processes;
 mod proxies;
 mod script;
 mod server;
+mod timeline;
 mod wrapper;
 
 pub use args::SandboxArgs;
@@ -37,22 +39,28 @@ use std::process::ExitCode;
 pub fn run(args: SandboxArgs, out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let result = runtime.map_err(Into::into).and_then(|runtime| {
-        let result = runtime.block_on(dispatch(args, out));
+        let result = runtime.block_on(dispatch(args, out, err));
         runtime.shutdown_background();
         result
     });
     result.unwrap_or_else(|error| {
         writeln!(err, "shoal: {error:#}").ok();
+        if error.is::<explore::NotExplored>() {
+            return ExitCode::from(2);
+        }
         error.downcast_ref::<wrapper::NotStarted>().map_or(ExitCode::FAILURE, |_| ExitCode::from(127))
     })
 }
 
-async fn dispatch(args: SandboxArgs, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
+async fn dispatch(args: SandboxArgs, out: &mut dyn Write, err: &mut dyn Write) -> anyhow::Result<ExitCode> {
     let Some(command) = args.command else {
-        return server::serve(args, out).await;
+        return server::serve(args, out, err).await;
     };
     if let (SandboxCommand::Launch { words }, Some(directory)) = (&command, &args.sandbox) {
         return script::launch(directory, words).await;
+    }
+    if let SandboxCommand::Explore(args) = &command {
+        return explore::run(args, out, err).await;
     }
     let sandbox = directory::find(args.sandbox)?;
     let of_host = |name: &str, request: &str, body| {
@@ -62,6 +70,7 @@ async fn dispatch(args: SandboxArgs, out: &mut dyn Write) -> anyhow::Result<Exit
         SandboxCommand::Exec { on, command } => {
             return wrapper::run(&sandbox, sandbox.host(&on.host)?, &command).await;
         }
+        SandboxCommand::Explore(_) => unreachable!("it needs no sandbox, and is handled above"),
         SandboxCommand::Launch { .. } => anyhow::bail!("launch: expected --sandbox"),
         SandboxCommand::PowerOff(on) => of_host(&on.host, "power-off", json!({}))?,
         SandboxCommand::PowerOn(on) => of_host(&on.host, "power-on", json!({}))?,

@@ -22,9 +22,14 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Mutex;
 
 const START_MAX: Duration = Duration::from_secs(60);
+const CLOSE_MAX: Duration = Duration::from_secs(10);
 const WATCH_EVERY: Duration = Duration::from_millis(20);
 
-pub(super) async fn serve(args: SandboxArgs, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
+pub(super) async fn serve(
+    args: SandboxArgs,
+    out: &mut dyn Write,
+    err: &mut dyn Write,
+) -> anyhow::Result<ExitCode> {
     let mut ended = std::pin::pin!(watch_user(args.script.is_empty())?);
     let directory = SandboxDirectory::create()?;
     let (script, isolated) = match prepare(&args, &directory) {
@@ -35,11 +40,13 @@ pub(super) async fn serve(args: SandboxArgs, out: &mut dyn Write) -> anyhow::Res
         }
     };
     let is_for_people = io::stdout().is_terminal();
-    let level = args.log_level.as_deref().unwrap_or(if is_for_people || !args.script.is_empty() {
-        "warn"
-    } else {
-        "info"
-    });
+    let level = match (args.log_level.as_deref(), args.script.is_empty()) {
+        (Some(level), _) => level,
+        // A failed script opens with the timeline, which has what the warnings would say.
+        (None, false) => "error",
+        (None, true) if is_for_people => "warn",
+        (None, true) => "info",
+    };
     LogControl::install(level, LogFormat::Text)?;
     let cluster = Arc::new(Mutex::new(SandboxCluster::new(isolated)));
     let mut status = ExitCode::SUCCESS;
@@ -50,6 +57,9 @@ pub(super) async fn serve(args: SandboxArgs, out: &mut dyn Write) -> anyhow::Res
             }
             why = &mut ended => anyhow::bail!("the sandbox has ended before it was ready, because {why}"),
         };
+        for note in std::mem::take(&mut cluster.lock().await.notes) {
+            writeln!(err, "shoal: {note}")?;
+        }
         if let Some(mut script) = script {
             let code = script.wait(ended).await?;
             status = code.into();
@@ -71,7 +81,10 @@ pub(super) async fn serve(args: SandboxArgs, out: &mut dyn Write) -> anyhow::Res
         })
     }
     .await;
-    cluster.lock().await.close().await;
+    // Without the lock, the wrappers still kill the applications when this process exits.
+    if let Ok(mut cluster) = tokio::time::timeout(CLOSE_MAX, cluster.lock()).await {
+        cluster.close().await;
+    }
     crate::guests::remove_directory(&directory.path).await;
     LogControl::finish(report.as_deref().unwrap_or_default());
     report.map(|_| status)
@@ -107,7 +120,7 @@ async fn start(
     }
     let mut hosts = Vec::new();
     for (spec, ip) in args.hosts.iter().zip(directory.addresses()) {
-        hosts.push(cluster.lock().await.add(spec, ip, &args.profile, &directory.path).await?);
+        hosts.push(cluster.lock().await.add(spec, ip, args, &directory.path).await?);
     }
     lookups::wait_until_formed(&hosts).await?;
     let wrappers = UnixListener::bind(directory.path.join(WRAPPER_SOCKET))?;
@@ -119,7 +132,8 @@ async fn start(
         hosts,
     };
     description.save()?;
-    let sandbox = Arc::new(SandboxState { description, cluster: Arc::clone(cluster), secret });
+    let timeline = cluster.lock().await.timeline.clone();
+    let sandbox = Arc::new(SandboxState { description, cluster: Arc::clone(cluster), timeline, secret });
     tokio::spawn(axum::serve(listener, control::router(Arc::clone(&sandbox))).into_future());
     tokio::spawn(accept_wrappers(wrappers, Arc::clone(&sandbox)));
     Ok(sandbox)
@@ -134,7 +148,7 @@ async fn accept_wrappers(mut listener: UnixListener, sandbox: Arc<SandboxState>)
                 && let Ok(number) = sandbox.description.number_of(&host)
             {
                 sandbox.cluster.lock().await.hosts[number]
-                    .adopt(SandboxApplication::new(stream, command, mark))
+                    .adopt(SandboxApplication::new(stream, command, mark, host, sandbox.timeline.clone()))
                     .await;
             }
         });

@@ -30,6 +30,9 @@ pub(super) async fn run(
     command: &[OsString],
 ) -> anyhow::Result<ExitCode> {
     let mut signals = signals_of(&[SIGCHLD, SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2])?;
+    // bash replaces itself with its last command, which then has the script's background jobs as its children.
+    let inherited = processes::children(getpid());
+    let descendants = || processes::descendants(getpid(), &inherited);
     os::adopt_orphans(true);
     // The wrapper must outlive a test whose whole group is killed. But only the foreground group can use a terminal.
     let is_interactive = std::io::stdin().is_terminal();
@@ -54,7 +57,7 @@ pub(super) async fn run(
                         let was_running = !descendants().is_empty();
                         processes::kill_all(descendants).await;
                         // A process with threads looks dead before it has closed its ports.
-                        reap(child, &mut status, WaitPidFlag::empty());
+                        reap(child, &mut status, &inherited, WaitPidFlag::empty());
                         if was_running {
                             // The command of a daemon has exited with status 0 long ago.
                             status = Some(KILLED);
@@ -67,14 +70,14 @@ pub(super) async fn run(
             Some(signal) = signals.recv() => match (signal, child) {
                 (_, None) => return Ok(ExitCode::from(128 + signal as u8)),
                 (SIGCHLD, Some(child)) => {
-                    if !reap(child, &mut status, WaitPidFlag::WNOHANG) {
+                    if !reap(child, &mut status, &inherited, WaitPidFlag::WNOHANG) {
                         break;
                     }
                 }
                 // The terminal has sent these to the whole group.
                 (SIGINT | SIGQUIT, _) if is_interactive && status.is_none() => {}
                 (_, Some(child)) if status.is_none() => processes::signal(&[child], signal),
-                _ => processes::signal(&adopted(), signal),
+                _ => processes::signal(&adopted(&inherited), signal),
             },
         }
     }
@@ -119,17 +122,16 @@ fn start(
     Ok(Pid::from_raw(child.id().try_into()?))
 }
 
-fn descendants() -> Vec<Pid> {
-    os::family_of(getpid()).into_iter().skip(1).collect()
+fn adopted(inherited: &[Pid]) -> Vec<Pid> {
+    processes::children(getpid()).into_iter().filter(|child| !inherited.contains(child)).collect()
 }
 
-fn adopted() -> Vec<Pid> {
-    os::processes().filter(|process| process.parent == getpid()).map(|process| process.id).collect()
-}
-
-/// Notes the exit status of `child` as a shell would. Returns whether any process is left.
-fn reap(child: Pid, status: &mut Option<u8>, flags: WaitPidFlag) -> bool {
+/// Notes the exit status of `child` as a shell would. Returns whether any process is left, apart from the `inherited` ones.
+fn reap(child: Pid, status: &mut Option<u8>, inherited: &[Pid], flags: WaitPidFlag) -> bool {
     loop {
+        if !inherited.is_empty() && adopted(inherited).is_empty() {
+            return false;
+        }
         match waitpid(None, Some(flags)) {
             Ok(WaitStatus::Exited(process, code)) if process == child => *status = code.try_into().ok(),
             Ok(WaitStatus::Signaled(process, signal, _)) if process == child => {

@@ -20,6 +20,8 @@ struct State {
     /// The side of each node. Missing ones are on side 0.
     sides: Vec<usize>,
     paused: BTreeMap<usize, bool>,
+    /// How often each node was resumed.
+    resumptions: BTreeMap<usize, u64>,
     killed: BTreeMap<usize, bool>,
     loss: f64,
     rng: SmallRng,
@@ -32,6 +34,7 @@ impl Default for State {
             numbers,
             sides: Vec::new(),
             paused,
+            resumptions: BTreeMap::new(),
             killed: BTreeMap::new(),
             loss: 0.0,
             rng: SmallRng::seed_from_u64(1),
@@ -93,13 +96,24 @@ impl Network {
 
     /// Pauses or resumes a node.
     pub fn set_paused(&self, number: usize, is_paused: bool) {
-        self.state().paused.insert(number, is_paused);
+        let mut state = self.state();
+        state.paused.insert(number, is_paused);
+        *state.resumptions.entry(number).or_default() += u64::from(!is_paused);
         self.resumed.notify_all();
     }
 
     /// Whether a node is paused.
     pub fn is_paused(&self, number: usize) -> bool {
         self.state().paused.get(&number) == Some(&true)
+    }
+
+    /// Pauses a node, and returns a function that blocks until this pause is over, even if the next has begun by then.
+    pub(crate) fn begin_pause(self: &Arc<Self>, number: usize) -> impl FnOnce() + use<> {
+        self.set_paused(number, true);
+        let (network, before) = (Arc::clone(self), self.state().resumptions[&number]);
+        move || {
+            drop(network.resumed.wait_while(network.state(), |state| state.resumptions[&number] == before))
+        }
     }
 
     /// Blocks this thread as long as the node is paused.

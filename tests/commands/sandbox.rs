@@ -290,3 +290,78 @@ async fn power_cut_is_the_exit_status_of_a_daemon() {
 
     assert_eq!(wrapper.wait().unwrap().code(), Some(137));
 }
+
+#[tokio::test]
+async fn report_opens_with_the_timeline() {
+    let sandbox = start("web,db").await;
+    let [web, db] = sandbox.hosts() else { unreachable!() };
+    let mut server = db.command(SHOAL).args(["run", "db", "--", "sleep", "600"]).spawn().unwrap();
+    web.wait_for("db", &[db]).await.unwrap();
+
+    db.power_off().await.unwrap();
+
+    server.wait().unwrap();
+    let report = || String::from_utf8(subcommand(web, "report").stdout).unwrap();
+    let report = poll(PATIENCE, || Some(report()).filter(|report| report.contains("status 137"))).unwrap();
+    let positions =
+        ["power-off db", "db: exited with status 137", "\n\nweb ("].map(|text| report.find(text).unwrap());
+    assert!(positions.is_sorted(), "{report}");
+}
+
+#[tokio::test]
+async fn host_can_stutter_without_a_pause() {
+    let sandbox = start("1").await;
+    let host = &sandbox.hosts()[0];
+    let stutter = async {
+        for _ in 0..2_000 {
+            host.freeze().await.unwrap();
+            host.resume().await.unwrap();
+        }
+        host.client().services().await.unwrap();
+    };
+    tokio::time::timeout(3 * PATIENCE, stutter).await.unwrap();
+}
+
+#[tokio::test]
+async fn wait_does_not_return_an_instance_from_before_a_reboot() {
+    let sandbox = start("web,db").await;
+    let [web, db] = sandbox.hosts() else { unreachable!() };
+    for _ in 0..4 {
+        db.client().register(Service::new("db").ttl("1h")).await.unwrap();
+        web.wait_for("db", &[db]).await.unwrap();
+        sandbox.partition(&[&[db]]).await.unwrap();
+        db.power_off().await.unwrap();
+        db.power_on().await.unwrap();
+
+        assert!(web.wait_for_within("db", &[db], std::time::Duration::ZERO).await.is_err());
+
+        sandbox.heal().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn host_runs_its_configuration_without_what_reaches_outside() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().display();
+    let settings = format!(
+        "bind = '192.0.2.1'\ndata_dir = '{path}/data'\nkey_file = '{path}/missing'\nhttp_require_token = true\n"
+    );
+    let service = "[[service]]\nname = 'pg'\ncheck = { args = ['sh', '-c', 'test $OWN = $SANDBOX_DISK/x -a $SANDBOX_HOST = db'], interval = '1s' }";
+    std::fs::write(directory.path().join("site.toml"), settings + service).unwrap();
+    let flags = ["--hosts=web,db", &format!("--config-dir=db={path}"), "--env=OWN=$SANDBOX_DISK/x"];
+
+    let sandbox = Sandbox::start_with(SHOAL, &flags).await.unwrap();
+
+    let [web, db] = sandbox.hosts() else { unreachable!() };
+    assert!(subcommand(web, "wait web pg --on db").status.success());
+    assert_eq!(db.client().local_checks().await.unwrap()["service:pg"].status.as_str(), "passing");
+    assert!(!directory.path().join("data").exists());
+}
+
+#[test]
+fn exec_as_the_last_command_of_bash_does_not_wait_for_the_background_jobs() {
+    let script =
+        r#""$0" sandbox exec n1 -- sleep 600 >/dev/null 2>&1 & exec "$0" sandbox exec n1 -- sh -c 'exit 7'"#;
+    let words = ["sandbox", "--hosts=1", "--", "sh", "-c", script, SHOAL].map(str::to_owned);
+    assert_eq!(crate::support::finish(&words).code, Some(7));
+}

@@ -30,7 +30,7 @@
 //! # }
 //! ```
 //!
-//! A test that fails shows the agents' log, followed by what each host's lookups returned at the end.
+//! A test that fails shows the agents' log, followed by a timeline and by what each host's lookups returned at the end.
 
 use super::transport::ClientRequest;
 use super::{Client, Error};
@@ -165,7 +165,7 @@ impl Sandbox {
         control(&self.control, "heal", &json!({})).await.map(drop)
     }
 
-    /// Describes each host's state, applications and lookups, for people.
+    /// Returns the timeline, and each host's state, applications and lookups, for people.
     pub async fn report(&self) -> Result<String, Error> {
         control(&self.control, "report", &json!({})).await
     }

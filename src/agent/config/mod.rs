@@ -25,6 +25,7 @@ mod queries;
 mod raw;
 mod remark;
 mod restrictions;
+mod sandboxed;
 mod scripts;
 mod section;
 mod settings;

@@ -113,9 +113,29 @@ impl RawConfig {
                 Ok((Err(fault), _)) | Err(fault) => faults.push(fault),
             }
         }
+        if args.is_sandboxed {
+            raw.confine();
+        }
         faults.extend(environment::add(&mut raw, args).err());
         faults.extend(raw.add_flags(args).err());
         (raw, faults)
+    }
+
+    /// Keeps only the values that [stay inside a sandbox](super::sandboxed).
+    fn confine(&mut self) {
+        let mut ignored: Vec<&str> =
+            self.values.keys().copied().filter(|key| !super::sandboxed::stays_inside(key)).collect();
+        self.values.retain(|key, _| !ignored.contains(key));
+        ignored.extend((!std::mem::take(&mut self.templates).is_empty()).then_some("template"));
+        self.key_lines.retain(|key, _| !ignored.contains(key));
+        // The ignored settings may name these files.
+        self.unread.clear();
+        if !ignored.is_empty() {
+            self.note(format!("a sandbox ignores these settings: {}", ignored.join(", ")));
+        }
+        for key in super::sandboxed::DAMPING {
+            self.values.entry(key).or_insert(("0s".into(), Origin::Default));
+        }
     }
 
     /// Whether a value that came from `origin` may still be there, although it was not read this time.

@@ -60,6 +60,11 @@ impl Subprocess {
         // Tokio's `Command` loses the running child if it cannot register it with the runtime.
         let child = Command::new(program)
             .args(args)
+            .envs(
+                crate::edge::guest::GuestHost::current()
+                    .into_iter()
+                    .flat_map(|host| host.environment.iter().cloned()),
+            )
             .env(family::VARIABLE, mark.value())
             .stdin(Stdio::null())
             .stdout(stdout)

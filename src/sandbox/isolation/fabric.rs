@@ -58,6 +58,10 @@ impl NetworkFabric {
         self.change(|state| state.switch.set_faults(faults));
     }
 
+    pub(super) fn traffic(&self) -> BTreeMap<(usize, super::traffic::ServerPort), u64> {
+        lock(&self.state).switch.meter.frames.clone()
+    }
+
     fn change(&self, change: impl FnOnce(&mut FabricState)) {
         change(&mut lock(&self.state));
         // If the socket is full, the thread is about to wake anyway.

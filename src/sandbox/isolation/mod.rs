@@ -19,6 +19,7 @@ mod relay;
 mod remedies;
 mod stack;
 mod switch;
+mod traffic;
 
 pub(super) use namespaces::SandboxNamespaces;
 pub(super) use stack::NetworkStack;
@@ -113,6 +114,11 @@ impl IsolatedNetwork {
         self.fabric.unplug(number);
         self.hosts[number].outward.clear();
         self.hosts[number].stack.send_replace(None);
+    }
+
+    /// The frames that each host has sent to each server.
+    pub(super) fn traffic(&self) -> BTreeMap<(usize, traffic::ServerPort), u64> {
+        self.fabric.traffic()
     }
 
     pub(super) fn set_faults(&self, faults: NetworkFaults) {

@@ -17,6 +17,7 @@ use nix::unistd::{getegid, geteuid, sethostname};
 use rustix::thread::{CapabilitySet, capabilities, remove_capability_from_bounding_set};
 use std::fs::{self, File, Permissions};
 use std::io;
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
@@ -42,7 +43,7 @@ impl SandboxNamespaces {
             create_user_namespace().context("cannot create a user namespace")?;
             symlink(format!("/proc/{}/ns/user", std::process::id()), self.0.join("user"))?;
         }
-        self.replace_resolver()
+        self.replace_resolver(None)
     }
 
     /// Tells wrappers where a host's network is.
@@ -72,8 +73,7 @@ impl SandboxNamespaces {
         setns(ipc, CloneFlags::CLONE_NEWIPC)?;
         unshare(CloneFlags::CLONE_NEWUTS)?;
         sethostname(host)?;
-        self.replace_resolver()?;
-        self.replace(&format!("{host}.hostname"), "hostname")
+        self.replace_resolver(Some(host))
     }
 
     fn write_files(&self, hosts: &[&str]) -> io::Result<()> {
@@ -97,7 +97,7 @@ impl SandboxNamespaces {
         write("nsswitch.conf", &format!("{}\nhosts: files dns\n", kept.join("\n")))
     }
 
-    fn replace_resolver(&self) -> anyhow::Result<()> {
+    fn replace_resolver(&self, host: Option<&str>) -> anyhow::Result<()> {
         let create = || -> io::Result<()> {
             unshare(CloneFlags::CLONE_NEWNS)?;
             // systemd shares `/`, so the mounts below would otherwise replace the machine's own files.
@@ -108,19 +108,45 @@ impl SandboxNamespaces {
             Ok(())
         };
         create().context("cannot create a mount namespace")?;
-        SHARED_FILES.iter().try_for_each(|name| self.replace(name, name))
+        let shared = SHARED_FILES.map(|name| (name.to_owned(), name));
+        let own = shared.into_iter().chain(host.map(|host| (format!("{host}.hostname"), "hostname")));
+        let own: Vec<_> = own.map(|(source, name)| (self.0.join(source), name)).collect();
+        replace_in_etc(&own).context("cannot mount over /etc")
     }
+}
 
-    fn replace(&self, source: &str, name_in_etc: &str) -> anyhow::Result<()> {
-        let target = Path::new("/etc").join(name_in_etc);
-        match mount(Some(&self.0.join(source)), &target, UNUSED, MsFlags::MS_BIND, UNUSED) {
-            // Without these files, the C library also queries 127.0.0.1.
-            Err(nix::Error::ENOENT) if !target.exists() => Ok(()),
-            result => {
-                result.map_err(io::Error::from).context(format!("cannot mount over {}", target.display()))
-            }
+/// Covers `/etc` with a directory that has these files, and mounts of all its other entries.
+///
+/// A mount over just one file would vanish when the machine replaces that file, as resolver daemons do with `resolv.conf`. An
+/// overlay would not, but older kernels refuse it to ordinary users, and all kernels do in most containers.
+fn replace_in_etc(files: &[(PathBuf, &str)]) -> io::Result<()> {
+    let (etc, covered) = (Path::new("/etc"), File::open("/etc")?);
+    mount(Some("tmpfs"), etc, Some("tmpfs"), MsFlags::empty(), Some("mode=755"))?;
+    for (source, name) in files {
+        fs::copy(source, etc.join(name))?;
+    }
+    for entry in fs::read_dir(format!("/proc/self/fd/{}", covered.as_raw_fd()))? {
+        let entry = entry?;
+        let (source, target, kind) = (entry.path(), etc.join(entry.file_name()), entry.file_type()?);
+        if target.exists() {
+            continue;
+        }
+        if kind.is_symlink() {
+            symlink(fs::read_link(source)?, target)?;
+            continue;
+        }
+        if kind.is_dir() {
+            fs::create_dir(&target)?
+        } else {
+            drop(File::create(&target)?)
+        }
+        match mount(Some(&source), &target, UNUSED, MsFlags::MS_BIND | MsFlags::MS_REC, UNUSED) {
+            // A temporary file may have gone since the listing.
+            Ok(()) | Err(nix::Error::ENOENT) => {}
+            Err(error) => return Err(error.into()),
         }
     }
+    Ok(())
 }
 
 /// The user keeps their own ID, because Postgres refuses to run as root.

@@ -3,6 +3,7 @@
 //! Each ordered pair of hosts has a queue. A frame is due once it has waited for the pair's *current* delay. So frames never
 //! overtake each other when the delay changes, and healing releases them at once.
 
+use super::traffic::TrafficMeter;
 use super::{address_of, hardware_address_of};
 use crate::sandbox::faults::NetworkFaults;
 use rand::rngs::SmallRng;
@@ -23,6 +24,7 @@ pub(super) struct FrameSwitch {
     /// By sender and receiver. None is empty.
     queues: BTreeMap<(usize, usize), FrameQueue>,
     rng: SmallRng,
+    pub(super) meter: TrafficMeter,
 }
 
 #[derive(Default)]
@@ -34,7 +36,12 @@ struct FrameQueue {
 
 impl FrameSwitch {
     pub(super) fn new(seed: u64) -> Self {
-        Self { faults: NetworkFaults::default(), queues: BTreeMap::new(), rng: SmallRng::seed_from_u64(seed) }
+        Self {
+            faults: NetworkFaults::default(),
+            queues: BTreeMap::new(),
+            rng: SmallRng::seed_from_u64(seed),
+            meter: TrafficMeter::default(),
+        }
     }
 
     /// Also drops the frames that are on their way across a new cut.
@@ -55,6 +62,9 @@ impl FrameSwitch {
             }
             if self.rng.random::<f64>() < self.faults.loss(from, to) {
                 continue;
+            }
+            if !is_for_all {
+                self.meter.count(from, to, frame);
             }
             let queue = self.queues.entry((from, to)).or_default();
             if queue.bytes < QUEUE_BYTES_MAX {

@@ -58,7 +58,12 @@ class User(Machine):
         launcher = self._sandbox.home / "launcher"
         launcher.write_text(f'#!/bin/sh\nexec {shlex.join(prefix)} shoal "$@"\n')
         launcher.chmod(0o755)
-        cluster = client.Sandbox(names, isolate=True, profile=profile, binary=launcher)
+        # Production's profile is for measurements, which need its damping too.
+        settings = self.home / f"settings-{profile}"
+        settings.mkdir(exist_ok=True)
+        (settings / "damping.toml").write_text("hold_min = '30s'\ncheck_hold_min = '5s'" if profile == "lan" else "")
+        directories = {name.partition(":")[0]: settings for name in names}
+        cluster = client.Sandbox(names, isolate=True, profile=profile, config_dirs=directories, binary=launcher)
         self._sandbox.cleanup.enter_context(cluster)
         for host in cluster.hosts:
             host._exec = prefix + host._exec

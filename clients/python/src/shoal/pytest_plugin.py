@@ -54,9 +54,11 @@ def shoal_sandbox(shoal_sandbox_factory: Callable[..., Sandbox]) -> Sandbox:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport() -> Generator[None, Any, None]:
-    """Attach the logs and lookups of each running sandbox to a failure."""
+    """Attach the timeline, logs and lookups of each running sandbox to a failure."""
     report = (yield).get_result()
     for sandbox in running if report.failed else ():
         report.sections += [(f"Shoal log of {title}", text) for title, text in sandbox.logs().items() if text]
         with suppress(SandboxError):
-            report.sections.append(("Shoal lookups", sandbox.report()))
+            timeline, _, lookups = sandbox.report().rpartition("\n\n")
+            report.sections.insert(0, ("Shoal timeline", timeline))
+            report.sections.append(("Shoal lookups", lookups))

@@ -223,6 +223,8 @@ class Sandbox:
         *,
         isolate: bool = False,
         profile: str = "local",
+        config_dirs: Mapping[str, str | os.PathLike[str]] | None = None,
+        env: Mapping[str, str] | None = None,
         binary: str | os.PathLike[str] = "shoal",
     ) -> None:
         """Start the agents, and wait until they have formed a cluster.
@@ -231,6 +233,8 @@ class Sandbox:
         - `isolate`: gives each host its own network, without a route to the internet. Where the system forbids the
           necessary namespaces, this raises `SandboxError` with the cause and the remedy.
         - `profile`: the timings of failure detection. Agents in production default to `"lan"`.
+        - `config_dirs`: for some hosts' names, a directory with their definitions and settings, as in production.
+        - `env`: variables for all applications and script checks. `$SANDBOX_DISK` stands for their host's directory.
         """
         program = shutil.which(os.fspath(binary), path=_search_path())
         if not program:
@@ -239,6 +243,8 @@ class Sandbox:
         command = [program, "sandbox", f"--hosts={listed}", f"--profile={profile}"]
         if isolate:
             command.append("--isolate")
+        command += [f"--config-dir={host}={os.fspath(path)}" for host, path in (config_dirs or {}).items()]
+        command += [f"--env={name}={value}" for name, value in (env or {}).items()]
         self._processes = _Processes()
         self._process = self._processes.start("agents", command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         line = self._process.stdout.readline() if self._process.stdout else b""
@@ -276,7 +282,7 @@ class Sandbox:
         return _address(_request(f"{self._control}/expose", {"port": port}))
 
     def report(self) -> str:
-        """Describe each host's state, active faults, applications and lookups."""
+        """Return the timeline, and after an empty line each host's state, active faults, applications and lookups."""
         return _request(f"{self._control}/report")
 
     def logs(self) -> dict[str, str]:

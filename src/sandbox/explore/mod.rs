@@ -1,0 +1,164 @@
+//! `shoal sandbox explore`: tries each single fault against an application, and says which ones take it down.
+//!
+//! A trial without a fault shows who calls whom, and the [`plan`] follows from that. Each fault then gets a [`trial`] in a fresh
+//! isolated sandbox, because a client that avoids an address outlasts a repair. The sandboxes are child processes, since each
+//! must create its namespaces before its second thread.
+
+mod file;
+mod plan;
+mod probe;
+mod report;
+mod site;
+mod trial;
+mod verdict;
+
+use crate::console::signals::signals;
+use anyhow::{Context as _, bail};
+use file::Application;
+use futures_util::StreamExt as _;
+use plan::PlannedFault;
+use report::{ExploreReport, FaultRow};
+use std::io::{IsTerminal as _, Write};
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+use tokio::sync::RwLock;
+use trial::TrialResult;
+
+/// A trial mostly waits, so several share a core.
+const JOBS_PER_CORE: usize = 5;
+/// Attempts at a trial on a machine that is too busy to send its probes on time.
+const ATTEMPTS_MAX: usize = 3;
+
+/// Flags of `shoal sandbox explore`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "The file names the hosts, their commands and one probe; see docs/testing.md. Each fault gets a verdict:\n\
+    survives (no probe failed), recovers (probes failed for a while), down (they failed until the repair)\n\
+    or stuck (they still failed after it).\n\
+    Exit status 1: a verdict is worse than the file accepts. 2: the application fails without any fault."
+)]
+pub(super) struct ExploreArgs {
+    /// TOML file that describes the application
+    file: PathBuf,
+
+    /// Try only this fault, such as 'power-off db1', and print its timeline; repeatable
+    #[arg(long, value_name = "FAULT")]
+    only: Vec<String>,
+
+    /// Number of sandboxes that run at once [default: five for each core]
+    #[arg(long, value_name = "N")]
+    jobs: Option<NonZeroUsize>,
+
+    /// A probe fails if it takes longer
+    #[arg(long, value_name = "DURATION", default_value = "4s", value_parser = super::args::duration)]
+    deadline: Duration,
+
+    /// How long the application may take to start
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = super::args::duration)]
+    start_timeout: Duration,
+
+    /// Timings of failure detection
+    #[arg(long, value_name = "NAME", default_value = "lan", value_parser = super::args::PROFILES)]
+    profile: String,
+
+    /// Where to keep the logs of the first fault that is not accepted
+    #[arg(long, value_name = "DIR", default_value = "sandbox-failures")]
+    logs: PathBuf,
+
+    /// Output format
+    #[arg(long, value_name = "FORMAT", default_value = "table", value_parser = ["table", "json"])]
+    format: String,
+}
+
+/// The application does not work, or its file is wrong.
+#[derive(Debug, thiserror::Error)]
+#[error("{0:#}")]
+pub(super) struct NotExplored(anyhow::Error);
+
+pub(super) async fn run(
+    args: &ExploreArgs,
+    out: &mut dyn Write,
+    err: &mut dyn Write,
+) -> anyhow::Result<ExitCode> {
+    let mut signals = signals()?;
+    let report = tokio::select! {
+        report = explore(args, err) => report.map_err(NotExplored)?,
+        signal = signals.recv() => return Ok(ExitCode::from(signal.map_or(1, |signal| 128 + signal as u8))),
+    };
+    if args.format == "json" {
+        writeln!(out, "{}", serde_json::to_string(&report)?)?;
+    } else {
+        report.print(!args.only.is_empty(), out)?;
+    }
+    Ok(if report.faults.iter().all(|row| row.accepted) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+async fn explore(args: &ExploreArgs, err: &mut dyn Write) -> anyhow::Result<ExploreReport> {
+    let application = Application::read(&args.file).with_context(|| args.file.display().to_string())?;
+    let is_terminal = std::io::stderr().is_terminal();
+    let mut show_progress = |text: &str| is_terminal && write!(err, "\r\x1b[K{text}").is_ok();
+    show_progress("starting the application without a fault");
+    let calm = trial::run_calm(&application, args).await;
+    show_progress("");
+    let calm = calm.context("the application fails without any fault")?;
+    let planned = plan::select(plan::faults(&application, &calm.traffic), &args.only, &application)?;
+    let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    let explorer =
+        Explorer { application: &application, args, machine: RwLock::new(()), calm_start: calm.start };
+    let trials =
+        planned.iter().enumerate().map(async |(position, fault)| (position, explorer.judge(fault).await));
+    let mut trials = futures_util::stream::iter(trials)
+        .buffer_unordered(args.jobs.map_or(JOBS_PER_CORE * cores, NonZeroUsize::get));
+    let mut rows = Vec::new();
+    show_progress(&format!("0 of {} faults tried", planned.len()));
+    while let Some((position, row)) = trials.next().await {
+        show_progress("");
+        rows.push((position, row?));
+        show_progress(&format!("{} of {} faults tried", rows.len(), planned.len()));
+    }
+    show_progress("");
+    rows.sort_by_key(|(position, _)| *position);
+    ExploreReport::new(&application, args, calm, rows.into_iter().map(|(_, row)| row).collect())
+}
+
+struct Explorer<'a> {
+    application: &'a Application,
+    args: &'a ExploreArgs,
+    /// A trial that has to run alone takes this exclusively.
+    machine: RwLock<()>,
+    /// How long the application took to start alone.
+    calm_start: Duration,
+}
+
+impl Explorer<'_> {
+    /// A fault fails the run only if it does so twice.
+    async fn judge(&self, fault: &PlannedFault) -> anyhow::Result<FaultRow> {
+        let accepts = self.application.accepted(fault.target);
+        let first = self.attempt(fault).await?;
+        let second = if first.outcome.verdict > accepts { Some(self.attempt(fault).await?) } else { None };
+        Ok(FaultRow::new(fault.label(self.application), accepts, first, second))
+    }
+
+    async fn attempt(&self, fault: &PlannedFault) -> anyhow::Result<TrialResult> {
+        let run = async || trial::run(self.application, self.args, fault, self.calm_start).await;
+        let shared = self.machine.read().await;
+        let mut result = run().await;
+        drop(shared);
+        for _ in 1..ATTEMPTS_MAX {
+            let has_failed_to_start = match &result {
+                Ok(result) if !result.was_late => break,
+                result => result.is_err(),
+            };
+            let _alone = self.machine.write().await;
+            result = Ok(TrialResult { has_collided: has_failed_to_start, ..run().await.context(
+                "the application has started once, but not again: expected each server to keep its files in $SANDBOX_DISK",
+            )? });
+        }
+        if result.as_ref().is_ok_and(|result| result.was_late) {
+            bail!("this machine is too busy to send the probes on time");
+        }
+        result
+    }
+}

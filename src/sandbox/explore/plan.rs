@@ -1,0 +1,152 @@
+//! Decides which faults to try, and which of several hosts that are alike each one hits.
+
+use super::file::Application;
+use anyhow::Context as _;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The frames that each host has sent to servers on each other host.
+pub(super) type Traffic = BTreeMap<(usize, usize), u64>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FaultKind {
+    Stop,
+    Crash,
+    PowerOff,
+    Hang,
+    Partition,
+    Slow,
+    Lose,
+    KillAgent,
+    /// Of the link from this host to the target.
+    Cut(usize),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct PlannedFault {
+    pub(super) kind: FaultKind,
+    pub(super) target: usize,
+}
+
+pub(super) const DELAY_MS: u32 = 300;
+pub(super) const LOSS_PERCENT: u32 = 20;
+
+impl PlannedFault {
+    /// In the words of the sandbox's subcommands.
+    pub(super) fn label(self, application: &Application) -> String {
+        let target = application.name(self.target);
+        match self.kind {
+            FaultKind::Stop => format!("stop {target}"),
+            FaultKind::Crash => format!("crash {target}"),
+            FaultKind::PowerOff => format!("power-off {target}"),
+            FaultKind::Hang => format!("hang {target}"),
+            FaultKind::Partition => format!("partition {target}"),
+            FaultKind::Slow => format!("slow {target} {DELAY_MS}ms"),
+            FaultKind::Lose => format!("lose {target} {LOSS_PERCENT}%"),
+            FaultKind::KillAgent => format!("kill-agent {target}"),
+            FaultKind::Cut(from) => format!("cut {} {target}", application.name(from)),
+        }
+    }
+
+    /// A client with one connection picks its server at random, so each trial aims at the busiest of the hosts that are alike.
+    pub(super) fn aimed(self, application: &Application, traffic: &Traffic) -> Self {
+        let fits = |(from, to): (usize, usize)| {
+            application.kind(to) == self.target
+                && !matches!(self.kind, FaultKind::Cut(caller) if caller != application.kind(from))
+        };
+        let busiest = probed_links(application, traffic)
+            .into_iter()
+            .filter(|link| fits(*link))
+            .max_by_key(|link| traffic[link]);
+        match (busiest, self.kind) {
+            (Some((from, target)), FaultKind::Cut(_)) => Self { kind: FaultKind::Cut(from), target },
+            (Some((_, target)), kind) => Self { kind, target },
+            (None, _) => self,
+        }
+    }
+}
+
+/// The links that the probe's requests can have taken.
+pub(super) fn probed_links(application: &Application, traffic: &Traffic) -> BTreeSet<(usize, usize)> {
+    let (mut reached, mut links) = (vec![application.probe_host], BTreeSet::new());
+    while let Some(caller) = reached.pop() {
+        let calls = traffic.keys().filter(|(from, _)| *from == caller);
+        reached.extend(calls.filter(|link| links.insert(**link)).map(|(_, to)| *to));
+    }
+    links
+}
+
+pub(super) fn faults(application: &Application, traffic: &Traffic) -> Vec<PlannedFault> {
+    use FaultKind::{Crash, Cut, Hang, KillAgent, Lose, Partition, PowerOff, Slow, Stop};
+    let links =
+        probed_links(application, traffic).into_iter().filter(|(_, to)| !application.is_entrance(*to));
+    let links: BTreeSet<_> = links.map(|(from, to)| (application.kind(from), application.kind(to))).collect();
+    let mut faults = Vec::new();
+    for target in links.iter().map(|(_, to)| *to).collect::<BTreeSet<_>>() {
+        let cuts =
+            links.iter().filter(|(from, to)| *to == target && *from != target).map(|(from, _)| Cut(*from));
+        let kinds =
+            [PowerOff, Hang, Partition].into_iter().chain(cuts).chain([Crash, Stop, Slow, Lose, KillAgent]);
+        faults.extend(kinds.map(|kind| PlannedFault { kind, target }));
+    }
+    let entrances = (0..application.hosts.len()).filter(|host| application.is_entrance(*host));
+    faults.extend(entrances.map(|target| PlannedFault { kind: KillAgent, target }));
+    faults
+}
+
+/// The faults that `only` names, or all. A host stands for those that are like it, and amounts may be omitted.
+pub(super) fn select(
+    all: Vec<PlannedFault>,
+    only: &[String],
+    application: &Application,
+) -> anyhow::Result<Vec<PlannedFault>> {
+    if only.is_empty() {
+        return Ok(all);
+    }
+    let labels: Vec<String> = all.iter().map(|fault| fault.label(application)).collect();
+    let standing_for = |word| match application.hosts.iter().position(|host| host.name == word) {
+        Some(host) => application.name(application.kind(host)),
+        None => word,
+    };
+    let mut selected = Vec::new();
+    for text in only {
+        let words: Vec<&str> = text.split_whitespace().map(standing_for).collect();
+        let is_meant =
+            |label: &String| words.len() > 1 && label.split(' ').collect::<Vec<_>>().starts_with(&words);
+        let position = labels.iter().position(is_meant);
+        selected.push(
+            all[position
+                .with_context(|| format!("--only {text:?}: expected one of {}", labels.join(", ")))?],
+        );
+    }
+    Ok(selected)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shop() -> Application {
+        let groups =
+            "[{ names = ['web'] }, { names = ['c1', 'c2'] }, { names = ['db'] }, { names = ['backup'] }]";
+        Application::parse(&format!("probe.url = 'http://web/'\nhosts = {groups}"), "/".as_ref()).unwrap()
+    }
+
+    #[test]
+    fn faults_hit_only_the_hosts_and_links_that_the_probe_reaches() {
+        let traffic = Traffic::from([((0, 2), 9), ((2, 3), 9), ((4, 3), 9)]);
+        let labels = Vec::from_iter(faults(&shop(), &traffic).iter().map(|fault| fault.label(&shop())));
+        let with = |word| Vec::from_iter(labels.iter().filter(|label| label.starts_with(word)));
+        assert_eq!(with("power-off"), ["power-off c1", "power-off db"]);
+        assert_eq!(with("cut"), ["cut web c1", "cut c1 db"]);
+        assert_eq!(with("kill-agent"), ["kill-agent c1", "kill-agent db", "kill-agent web"]);
+    }
+
+    #[test]
+    fn each_trial_aims_at_the_replica_that_its_client_uses() {
+        let all = faults(&shop(), &Traffic::from([((0, 1), 9)]));
+        let traffic = Traffic::from([((0, 1), 1), ((0, 2), 9)]);
+        let selected = select(all, &["cut web c2".to_owned(), "slow c1".to_owned()], &shop()).unwrap();
+        let labels = selected.iter().map(|fault| fault.aimed(&shop(), &traffic).label(&shop()));
+        assert_eq!(Vec::from_iter(labels), ["cut web c2", "slow c2 300ms"]);
+    }
+}

@@ -1,0 +1,116 @@
+//! Judges a fault by its probes. This has no clock, and starts no probe.
+
+use serde::{Deserialize, Serialize};
+
+/// This many successes in a row show that the application works. They take three seconds.
+pub(super) const PROOF: usize = 30;
+/// With fewer failures among the last [`PROOF`] probes, the application works, although not perfectly.
+const FAILURES_WHILE_DOWN: usize = 3;
+const SLOW_S: f64 = 1.0;
+
+/// Less is better.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Verdict {
+    Survives,
+    Recovers,
+    Down,
+    Stuck,
+}
+
+impl Verdict {
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Survives => "survives",
+            Self::Recovers => "recovers",
+            Self::Down => "down",
+            Self::Stuck => "stuck",
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct ProbeResult {
+    /// Since the fault began.
+    pub(super) sent_s: f64,
+    pub(super) took_s: f64,
+    pub(super) error: Option<String>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct FaultOutcome {
+    pub(super) verdict: Verdict,
+    pub(super) probes: usize,
+    pub(super) failed: usize,
+    /// They succeeded, but took more than a second.
+    pub(super) slow: usize,
+    pub(super) worst_s: f64,
+    /// When the last probe that failed was sent.
+    pub(super) last_failure_s: Option<f64>,
+    /// The most frequent one.
+    pub(super) error: Option<String>,
+}
+
+/// The number of successes at the end.
+pub(super) fn successes_in_a_row(probes: &[ProbeResult]) -> usize {
+    probes.iter().rev().take_while(|probe| probe.error.is_none()).count()
+}
+
+fn ends_down(probes: &[ProbeResult]) -> bool {
+    probes.iter().rev().take(PROOF).filter(|probe| probe.error.is_some()).count() >= FAILURES_WHILE_DOWN
+}
+
+/// Both lists are in the order of sending.
+pub(super) fn judge(during_fault: &[ProbeResult], after_repair: &[ProbeResult]) -> FaultOutcome {
+    let all = || during_fault.iter().chain(after_repair);
+    let errors: Vec<&String> = all().filter_map(|probe| probe.error.as_ref()).collect();
+    let verdict = if ends_down(after_repair) {
+        Verdict::Stuck
+    } else if ends_down(during_fault) {
+        Verdict::Down
+    } else if errors.is_empty() {
+        Verdict::Survives
+    } else {
+        Verdict::Recovers
+    };
+    let frequency = |error: &&&String| errors.iter().filter(|other| other == error).count();
+    FaultOutcome {
+        verdict,
+        probes: all().count(),
+        failed: errors.len(),
+        slow: all().filter(|probe| probe.error.is_none() && probe.took_s > SLOW_S).count(),
+        worst_s: all().map(|probe| probe.took_s).fold(0.0, f64::max),
+        last_failure_s: all().rfind(|probe| probe.error.is_some()).map(|probe| probe.sent_s),
+        error: errors.iter().max_by_key(frequency).map(|error| (*error).clone()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A letter stands for ten probes: `x` for failures, `h` for every second, and `1` for a single one.
+    fn probes(letters: &str) -> Vec<ProbeResult> {
+        let fails =
+            |letter, at| letter == 'x' || (letter == 'h' && at % 2 == 0) || (letter == '1' && at == 9);
+        let probe =
+            |letter, at| ProbeResult { sent_s: 0.0, took_s: 3.0, error: fails(letter, at).then(String::new) };
+        letters.chars().flat_map(|letter| (0..10).map(move |at| probe(letter, at))).collect()
+    }
+
+    #[test]
+    fn verdict_depends_on_how_each_phase_ends() {
+        for (during, after, expected) in [
+            (".....", "...", Verdict::Survives),
+            ("xx...", "...", Verdict::Recovers),
+            ("..1.1", "...", Verdict::Recovers),
+            (".....", "x...", Verdict::Recovers),
+            ("xxxxx", "xx...", Verdict::Down),
+            ("hhhhh", "...", Verdict::Down),
+            ("xxxxx", "xxx", Verdict::Stuck),
+            (".....", ".hh", Verdict::Stuck),
+        ] {
+            assert_eq!(judge(&probes(during), &probes(after)).verdict, expected, "{during} {after}");
+        }
+    }
+}

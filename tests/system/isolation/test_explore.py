@@ -1,0 +1,176 @@
+"""`shoal sandbox explore`, run by an ordinary user."""
+
+import json
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from system.harness import ROOT, Page, programs
+
+NETWORK_FAULTS = {"power-off", "hang", "partition", "cut"}
+PAYMENT = "shoal run payment --port 80 -- python -S replica.py"
+# Keeps one connection to one replica, like most clients of databases.
+STICKY_SHOP = """
+import http.client, http.server, sys, threading
+timeout = float(sys.argv[1]) if sys.argv[1:] else None
+connection, turn = http.client.HTTPConnection("payment.service.consul", timeout=timeout), threading.Lock()
+class Shop(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        status = 502
+        if turn.acquire(timeout=1):
+            try:
+                connection.request("GET", "/")
+                connection.getresponse().read()
+                status = 200
+            except (OSError, http.client.HTTPException):
+                connection.close()
+            turn.release()
+        self.send_response(status)
+        self.end_headers()
+http.server.ThreadingHTTPServer(("", 80), Shop).serve_forever()
+"""
+REPLICA = """
+import http.server
+class Replica(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    def do_GET(self):
+        self.send_response(200)
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+    do_POST = do_GET
+http.server.ThreadingHTTPServer.request_queue_size = 128
+http.server.ThreadingHTTPServer(("", 80), Replica).serve_forever()
+"""
+NGINX = """
+d=$SANDBOX_DISK
+cat >$d/nginx.conf <<END
+daemon off; pid $d/pid; events {{}}
+http {{
+    access_log off; client_body_temp_path $d/t; proxy_temp_path $d/t; fastcgi_temp_path $d/t; uwsgi_temp_path $d/t;
+    scgi_temp_path $d/t; include $d/up.conf; server {{ listen 80; {location} }}
+}}
+END
+shoal render nginx-upstreams.conf.j2 $d/up.conf --once
+nginx -e stderr -c $d/nginx.conf &
+exec shoal render nginx-upstreams.conf.j2 $d/up.conf --exec "nginx -e stderr -c $d/nginx.conf -s reload"
+"""
+HAPROXY = """
+d=$SANDBOX_DISK; export HTTP_PORT=80
+grep -vE '^    (user|group|chroot) ' haproxy.cfg.j2 >$d/cfg.j2
+shoal render $d/cfg.j2 $d/cfg --once
+haproxy -W -S $d/master -f $d/cfg &
+exec shoal render $d/cfg.j2 $d/cfg --exec "sh reload-haproxy $d/master"
+"""
+
+
+def write_file(user, front, probe="{ url = 'http://web/' }", replica=PAYMENT):
+    (user.home / "replica.py").write_text(REPLICA)
+    (user.home / "sticky.py").write_text(STICKY_SHOP)
+    groups = f"[{{ names = ['web'], run = ['{front}'] }}, {{ names = ['a', 'b'], run = ['{replica}'] }}]"
+    (user.home / "sandbox.toml").write_text(f"probe = {probe}\nhosts = {groups}\n")
+
+
+def explore(user, *flags):
+    return user.attempt("shoal", "sandbox", "explore", "sandbox.toml", *flags, timeout_s=600)
+
+
+def verdicts(user, *flags):
+    done = explore(user, "--format=json", *flags)
+    assert done.returncode in (0, 1), done.stderr
+    report = json.loads(done.stdout)
+    print(*(f"{row['fault']}: {row['verdict']} {row['failed']}" for row in report["faults"]), sep=", ")
+    assert done.returncode == (0 if all(row["accepted"] for row in report["faults"]) else 1)
+    return {row["fault"].split()[0]: row["verdict"] for row in report["faults"]}
+
+
+def test_client_without_a_timeout_is_down_after_a_power_cut_and_recovers_with_one(user):
+    write_file(user, "python -S sticky.py")
+
+    done = explore(user, "--only", "power-off a")
+
+    assert done.returncode == 1, done.stderr
+    assert re.search(r"power-off (.) +(down|stuck) .*\n(.*\n)+.*web.*: payment is on . \(\1: silent\)", done.stdout)
+    assert done.stdout.endswith("shoal sandbox explore sandbox.toml --only 'power-off a'\n")
+    assert (user.home / "sandbox-failures/web-1.log").exists()
+
+    write_file(user, "python -S sticky.py 0.7")
+    assert verdicts(user, "--only", "power-off a") == {"power-off": "recovers"}
+
+
+@pytest.mark.parametrize(
+    ("front", "probe", "cause"),
+    [
+        (
+            "echo no such table; exit 3",
+            "{ url = 'http://web/' }",
+            "exited with status 3\n\nweb-1.log:\n  no such table",
+        ),
+        ("python -S replica.py", "{ url = 'http://web:81/' }", "the connection was refused"),
+        ("true", "{ url = 'http://example.com/' }", "expected one of web,a,b"),
+        ("true", "{ on = 'web', run = 'echo sold out; exit 4' }", "exit status 4: sold out"),
+    ],
+)
+def test_application_that_fails_without_a_fault_gets_status_2_and_the_cause(user, front, probe, cause):
+    write_file(user, front, probe, replica="true")
+
+    done = explore(user, "--start-timeout=2s")
+
+    assert (done.returncode, done.stdout) == (2, "")
+    assert cause in done.stderr
+
+
+@pytest.mark.release
+def test_only_faults_that_close_no_connection_take_the_sticky_client_down(user):
+    write_file(user, "python -S sticky.py")
+
+    found = verdicts(user)
+
+    assert {fault for fault, verdict in found.items() if verdict in ("down", "stuck")} - {"lose"} == NETWORK_FAULTS
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("example", ["node", "python", "nginx", "haproxy"])
+def test_examples_of_the_manual_raise_no_alarm(user, example):
+    shutil.copytree(ROOT / "docs/examples", user.home, dirs_exist_ok=True, copy_function=shutil.copy)
+    user.home.chmod(0o755)
+    for page, name in ("testing.md", "shop.py"), ("any-language.md", "cart.mjs"):
+        text = (ROOT / "docs" / page).read_text()
+        (user.home / name).write_text(re.search(rf"\n((?:#|//) {name}\n.*?)```", text, re.DOTALL)[1])
+    (location,) = Page.read("docs/rendering.md").section("Timeouts for nginx").blocks("nginx")
+    (user.home / "nginx.sh").write_text(NGINX.format(location=location))
+    (user.home / "haproxy.sh").write_text(HAPROXY)
+    programs.debian("nginx:nginx-light", "haproxy")
+    web = PAYMENT.replace("payment", "web")
+    match example:
+        case "node":
+            user.environment["PATH"] += f":{Path(shutil.which('node')).parent}"
+            write_file(user, "node cart.mjs", "{ url = 'http://web:8080/' }")
+        case "python":
+            write_file(user, "python shop.py", "{ url = 'http://web/', method = 'POST' }")
+        case _:
+            write_file(user, f"sh {example}.sh", replica=web)
+
+    assert set(verdicts(user).values()) <= {"survives", "recovers"}
+
+
+@pytest.mark.release
+def test_postgres_recipe_runs_with_its_own_definitions(user):
+    programs.debian("pg_createcluster:postgresql")
+    (recipe,) = re.findall(r"pg.toml <<'END'\n(.*?)END", (ROOT / "docs/primary.md").read_text(), re.DOTALL)
+    (user.home / "etc").mkdir()
+    (user.home / "etc/pg.toml").write_text(recipe)
+    (user.home / "etc/site.toml").write_text("bind = 'private'\njoin = ['192.0.2.1']\nkey_file = '/missing'\n")
+    user.environment["PATH"] += f":{max(Path('/usr/lib/postgresql').glob('*/bin'))}"
+    # Postgres needs a name for its user.
+    (user.home / "passwd").write_text(f"tester:x:{user.uid}:{user.uid}::{user.home}:/bin/sh\n")
+    user._sandbox.run("mount", "--bind", user.home / "passwd", "/etc/passwd")
+    (file,) = Page.read("docs/reference/sandbox.md").section("A host's configuration").blocks("toml")
+    (user.home / "sandbox.toml").write_text(file)
+
+    done = explore(user, "--only", "power-off db1")
+
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "a sandbox ignores these settings: bind, join, key_file" in done.stdout
+    assert "pg is on no host" in done.stdout
