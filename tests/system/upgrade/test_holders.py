@@ -42,10 +42,10 @@ def test_holders_stay_healthy_while_their_agent_is_replaced(sandbox, shoal, old,
     agent = Agent.on_loopback(sandbox, "one", 2).start(first)
     sandbox.cleanup.enter_context(socket.create_server((agent.address, 8080)))
     sandbox.environment["PYTHONPATH"] = str(ROOT / "clients/python/src")
-    flags = ["--port", "8080", "--ttl", f"{TTL_S}s", "--", "sleep", "600"]
+    flags = ["--ttl", f"{TTL_S}s", "--", sys.executable, "-m", "http.server"]
     commands = {
-        "new": [shoal, "heartbeat", "new", *flags],
-        "old": [old, "heartbeat", "old", *flags],
+        "new": [shoal, "heartbeat", "new", "--port", "8081", *flags, "8081"],
+        "old": [old, "heartbeat", "old", "--port", "8082", *flags, "8082"],
         "python": [sys.executable, "-B", "-c", PYTHON_HOLDER, "8080", "registered"],
     }
     names = list(commands)
