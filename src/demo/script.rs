@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn invalid_step_error_names_the_accepted_steps() {
         for (text, said) in [
-            ("kill n3; kil n4", "step 2, \"kil n4\": expected kill HOST"),
+            ("kill n3; kil n4", "step 2, \"kil n4\": expected power-off HOST"),
             ("kill n9", "step 1, \"kill n9\": expected kill and a host from n1 to n5"),
             ("kill", "step 1"),
             ("wait long", "step 1"),

@@ -201,6 +201,6 @@ fn refuses_invalid_scripts_before_starting() {
     let refused = demo(dir.path(), &["--script", "kil n3"]).output().expect("it runs");
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert_eq!(refused.status.code(), Some(2));
-    assert!(said.contains("step 1, \"kil n3\": expected kill HOST"), "{said}");
+    assert!(said.contains("step 1, \"kil n3\": expected power-off HOST"), "{said}");
     assert!(is_empty(dir.path()));
 }

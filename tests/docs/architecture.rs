@@ -190,6 +190,7 @@ const ONLY_IN: &[(&str, &[&str])] = &[
             "agent/args.rs",
             "demo/args.rs",
             "sandbox/args.rs",
+            "sandbox/explore/args.rs",
             "main.rs",
         ],
     ),
@@ -232,7 +233,7 @@ const ONLY_IN: &[(&str, &[&str])] = &[
             "wire/seal.rs",
         ],
     ),
-    ("shoal_client", &["client/", "sandbox/mod.rs"]),
+    ("shoal_client", &["client/", "sandbox/mod.rs", "sandbox/explore/site.rs"]),
     ("subtle", &["api/access/", "sandbox/control.rs"]),
 ];
 

@@ -4,6 +4,7 @@
 //! isolated sandbox, because a client that avoids an address outlasts a repair. The sandboxes are child processes, since each
 //! must create its namespaces before its second thread.
 
+mod args;
 mod file;
 mod plan;
 mod probe;
@@ -11,6 +12,8 @@ mod report;
 mod site;
 mod trial;
 mod verdict;
+
+pub(super) use args::ExploreArgs;
 
 use crate::console::signals::signals;
 use anyhow::{Context as _, bail};
@@ -20,57 +23,16 @@ use plan::PlannedFault;
 use report::{ExploreReport, FaultRow};
 use std::io::{IsTerminal as _, Write};
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::sync::RwLock;
 use trial::TrialResult;
+use verdict::Verdict;
 
 /// A trial mostly waits, so several share a core.
 const JOBS_PER_CORE: usize = 5;
 /// Attempts at a trial on a machine that is too busy to send its probes on time.
 const ATTEMPTS_MAX: usize = 3;
-
-/// Flags of `shoal sandbox explore`.
-#[derive(Debug, clap::Args)]
-#[command(
-    after_help = "The file names the hosts, their commands and one probe; see docs/testing.md. Each fault gets a verdict:\n\
-    survives (no probe failed), recovers (probes failed for a while), down (they failed until the repair)\n\
-    or stuck (they still failed after it).\n\
-    Exit status 1: a verdict is worse than the file accepts. 2: the application fails without any fault."
-)]
-pub(super) struct ExploreArgs {
-    /// TOML file that describes the application
-    file: PathBuf,
-
-    /// Try only this fault, such as 'power-off db1', and print its timeline; repeatable
-    #[arg(long, value_name = "FAULT")]
-    only: Vec<String>,
-
-    /// Number of sandboxes that run at once [default: five for each core]
-    #[arg(long, value_name = "N")]
-    jobs: Option<NonZeroUsize>,
-
-    /// A probe fails if it takes longer
-    #[arg(long, value_name = "DURATION", default_value = "4s", value_parser = super::args::duration)]
-    deadline: Duration,
-
-    /// How long the application may take to start
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = super::args::duration)]
-    start_timeout: Duration,
-
-    /// Timings of failure detection
-    #[arg(long, value_name = "NAME", default_value = "lan", value_parser = super::args::PROFILES)]
-    profile: String,
-
-    /// Where to keep the logs of the first fault that is not accepted
-    #[arg(long, value_name = "DIR", default_value = "sandbox-failures")]
-    logs: PathBuf,
-
-    /// Output format
-    #[arg(long, value_name = "FORMAT", default_value = "table", value_parser = ["table", "json"])]
-    format: String,
-}
 
 /// The application does not work, or its file is wrong.
 #[derive(Debug, thiserror::Error)]
@@ -136,13 +98,17 @@ impl Explorer<'_> {
     /// A fault fails the run only if it does so twice.
     async fn judge(&self, fault: &PlannedFault) -> anyhow::Result<FaultRow> {
         let accepts = self.application.accepted(fault.target);
-        let first = self.attempt(fault).await?;
-        let second = if first.outcome.verdict > accepts { Some(self.attempt(fault).await?) } else { None };
-        Ok(FaultRow::new(fault.label(self.application), accepts, first, second))
+        let first = self.attempt(fault, accepts).await?;
+        let second = if first.outcome.verdict > accepts {
+            Some(self.attempt(fault, Verdict::Stuck).await?)
+        } else {
+            None
+        };
+        Ok(FaultRow::new(accepts, first, second))
     }
 
-    async fn attempt(&self, fault: &PlannedFault) -> anyhow::Result<TrialResult> {
-        let run = async || trial::run(self.application, self.args, fault, self.calm_start).await;
+    async fn attempt(&self, fault: &PlannedFault, accepts: Verdict) -> anyhow::Result<TrialResult> {
+        let run = async || trial::run(self.application, self.args, fault, self.calm_start, accepts).await;
         let shared = self.machine.read().await;
         let mut result = run().await;
         drop(shared);

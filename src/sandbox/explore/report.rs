@@ -22,12 +22,9 @@ pub(super) struct FaultRow {
     #[serde(flatten)]
     outcome: FaultOutcome,
     pub(super) accepted: bool,
-    /// The verdict of a first trial, if it was worse than accepted and the second differs.
+    /// The verdict of a first trial, if only that one was worse than accepted.
     first_verdict: Option<Verdict>,
     timeline: Vec<TimelineEntry>,
-    /// The fault as `--only` names it.
-    #[serde(skip)]
-    planned: String,
     /// The host that was hit, unless only its agent was.
     #[serde(skip)]
     lost_host: Option<usize>,
@@ -38,21 +35,15 @@ pub(super) struct FaultRow {
 }
 
 impl FaultRow {
-    pub(super) fn new(
-        planned: String,
-        accepts: Verdict,
-        first: TrialResult,
-        second: Option<TrialResult>,
-    ) -> Self {
+    pub(super) fn new(accepts: Verdict, first: TrialResult, second: Option<TrialResult>) -> Self {
         let first_verdict = first.outcome.verdict;
         let TrialResult { fault, label, outcome, timeline, logs, has_collided, .. } = second.unwrap_or(first);
         Self {
             fault: label,
             accepted: outcome.verdict <= accepts,
-            first_verdict: (first_verdict != outcome.verdict).then_some(first_verdict),
+            first_verdict: (first_verdict > accepts && outcome.verdict <= accepts).then_some(first_verdict),
             outcome,
             timeline,
-            planned,
             lost_host: (fault.kind != FaultKind::KillAgent).then_some(fault.target),
             has_collided,
             logs,
@@ -148,7 +139,7 @@ impl ExploreReport {
             untested: untested.map(|host| application.name(host).to_owned()).collect(),
             notes,
             logs: first_bad.map(|_| args.logs.clone()),
-            repeat: first_bad.map(|row| repeating_command(args, &row.planned)),
+            repeat: first_bad.map(|row| repeating_command(args, &row.fault)),
             faults,
         })
     }

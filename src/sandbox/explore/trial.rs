@@ -5,7 +5,7 @@ use super::file::Application;
 use super::plan::{DELAY_MS, FaultKind, LOSS_PERCENT, PlannedFault, Traffic};
 use super::probe::Prober;
 use super::site::Site;
-use super::verdict::{self, FaultOutcome, PROOF, ProbeResult, successes_in_a_row};
+use super::verdict::{self, FaultOutcome, PROOF, ProbeResult, Verdict, successes_in_a_row};
 use crate::client::Client;
 use crate::history::RoutingRow;
 use crate::model::{HealthReport, ServiceHealth};
@@ -62,11 +62,13 @@ pub(super) async fn run_calm(application: &Application, args: &ExploreArgs) -> a
     Ok(calm)
 }
 
+/// If the verdict is worse than `accepts` even before the repair, the trial ends there, because a second one will count.
 pub(super) async fn run(
     application: &Application,
     args: &ExploreArgs,
     fault: &PlannedFault,
     calm_start: Duration,
+    accepts: Verdict,
 ) -> anyhow::Result<TrialResult> {
     let (mut site, prober, calm) = start(application, args).await?;
     let fault = fault.aimed(application, &calm.traffic);
@@ -85,10 +87,14 @@ pub(super) async fn run(
     }
     let (repaired_s, give_up) =
         (began.elapsed().as_secs_f64(), Instant::now() + RECOVERY_MAX + calm_start.max(calm.start));
-    repair(&mut site, fault).await?;
+    let is_decided = verdict::judge(&during, &[]).verdict > accepts;
+    if !is_decided {
+        repair(&mut site, fault).await?;
+    }
     let (client, mut is_back) = (site.client()?, false);
     let mut after = Vec::new();
-    while successes_in_a_row(&after) < PROOF && (after.is_empty() || Instant::now() < give_up) {
+    while !is_decided && successes_in_a_row(&after) < PROOF && (after.is_empty() || Instant::now() < give_up)
+    {
         let is_over = async |probes: &[ProbeResult]| {
             let is_proven = successes_in_a_row(probes) >= PROOF && is_back;
             is_back = is_back

@@ -92,7 +92,7 @@ def test_client_without_a_timeout_is_down_after_a_power_cut_and_recovers_with_on
 
     assert done.returncode == 1, done.stderr
     assert re.search(r"power-off (.) +(down|stuck) .*\n(.*\n)+.*web.*: payment is on . \(\1: silent\)", done.stdout)
-    assert done.stdout.endswith("shoal sandbox explore sandbox.toml --only 'power-off a'\n")
+    assert re.search(r"shoal sandbox explore sandbox.toml --only 'power-off [ab]'\n$", done.stdout)
     assert (user.home / "sandbox-failures/web-1.log").exists()
 
     write_file(user, "python -S sticky.py 0.7")
