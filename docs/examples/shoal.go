@@ -20,6 +20,8 @@ import (
 	"os"
 	"os/signal"
 	"regexp"
+	"runtime"
+	"sort"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -27,7 +29,7 @@ import (
 	"time"
 )
 
-const maxTries, avoidFor = 3, 10 * time.Second
+const maxTries, avoidFor, forgetAfter = 3, 10 * time.Second, time.Minute
 
 // ErrTryAnother is for a request to return if the instance is known not to have executed it, such as after status 503.
 var ErrTryAnother = errors.New("the instance did not execute the request")
@@ -124,11 +126,11 @@ func Register(name string, port int) (stopped context.Context, deregister func()
 
 // Service is the list of a service's instances. Goroutines can share it.
 type Service struct {
-	name    string
-	entries atomic.Pointer[[]entry]
-	mutex   sync.Mutex           // guards the fields below
-	avoided map[string]time.Time // when the avoidance of each address ends
-	random  *rand.Rand           // before Go 1.20, the global generator has the same seed in every process
+	name   string
+	groups *atomic.Pointer[[]group] // the best rank first
+	mutex  sync.Mutex               // guards the fields below
+	failed map[string]time.Time     // when each failed address is due for a trial
+	random *rand.Rand               // before Go 1.20, the global generator has the same seed in every process
 }
 
 type entry struct {
@@ -136,67 +138,128 @@ type entry struct {
 		Address string
 		Port    int
 	}
-	Rank    *float64 // only usable instances have one
+	Rank    *int // only usable instances have one
 	Weight  float64
 	LeftOut string
 }
 
-// Follow follows a service for the life of the process, and keeps the last list while the agent is away.
+// group has the instances of one rank.
+type group []instance
+
+type instance struct {
+	address     string
+	weight, sum float64 // sum includes the weights of those before it
+	standby     bool
+}
+
+func (g group) with(added instance) group {
+	if added.sum = added.weight; len(g) > 0 {
+		added.sum += g[len(g)-1].sum
+	}
+	return append(g, added)
+}
+
+func (g group) draw(random *rand.Rand) string {
+	point := random.Float64() * g[len(g)-1].sum
+	return g[sort.Search(len(g)-1, func(i int) bool { return g[i].sum > point })].address
+}
+
+func byRank(entries []entry) (groups []group) {
+	for _, e := range entries {
+		if e.Rank == nil {
+			continue
+		} else if e.Service.Address == "" {
+			e.Service.Address = e.Node.Address
+		}
+		for len(groups) <= *e.Rank {
+			groups = append(groups, nil)
+		}
+		address := net.JoinHostPort(e.Service.Address, fmt.Sprint(e.Service.Port))
+		groups[*e.Rank] = groups[*e.Rank].with(instance{address, math.Max(e.Weight, 1e-9), 0, e.LeftOut == "standby"})
+	}
+	return groups
+}
+
+// Follow follows a service until the result is dropped, and keeps the last list while the agent is away.
 func Follow(name string) (*Service, error) {
-	s := &Service{name: name, avoided: map[string]time.Time{}, random: rand.New(rand.NewSource(time.Now().UnixNano()))}
 	path, index := "health/service/"+url.PathEscape(name)+"?ranked&prefer=passing&wait=5s&index=", "0"
+	current := new(atomic.Pointer[[]group])
+	ctx, stop := context.WithCancel(context.Background())
 	update := func() (err error) {
-		var entries []entry
-		if index, err = api(context.Background(), "GET", path+index, nil, &entries); err != nil {
+		entries, before := []entry{}, index
+		if index, err = api(ctx, "GET", path+before, nil, &entries); err != nil {
 			index = "0"
 			return err
 		}
-		s.entries.Store(&entries)
+		groups := byRank(entries)
+		current.Store(&groups)
+		// After a change, the pause grows with the list, so that a deployment cannot take a core.
+		if before != "0" && before != index {
+			time.Sleep(time.Duration(len(entries)) * 50 * time.Microsecond)
+		}
 		return nil
 	}
 	if err := update(); err != nil {
+		stop()
 		return nil, err
 	}
-	go repeat(context.Background(), 5*time.Millisecond, update)
+	go repeat(ctx, 5*time.Millisecond, update)
+	s := &Service{name: name, groups: current, failed: map[string]time.Time{}, random: rand.New(rand.NewSource(time.Now().UnixNano()))}
+	runtime.SetFinalizer(s, func(*Service) { stop() })
 	return s, nil
 }
 
-// choose returns the address for the next try, or "" if there is none, and whether that address is avoided.
-func (s *Service) choose(tried map[string]int, standby bool) (best string, avoided bool) {
+// choose returns the address for the next try, or "" if there is none, and whether that is the trial of a failed one.
+func (s *Service) choose(tried map[string]int, options Options) (best string, isTrial bool) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
-	for address, until := range s.avoided {
-		if time.Now().After(until) {
-			delete(s.avoided, address)
+	now := time.Now()
+	doubt := func(address string) int {
+		if now.Before(s.failed[address]) {
+			return 2*tried[address] + 1
 		}
+		return 2 * tried[address]
 	}
-	leastCost, leastDraw := math.Inf(1), 0.0
-	for _, e := range *s.entries.Load() {
-		if e.Rank == nil || (e.LeftOut == "standby" && !standby) {
+	for _, g := range *s.groups.Load() {
+		if len(g) == 0 || (g[0].standby && !options.Standby) || (best != "" && doubt(best) == 0) {
 			continue
 		}
-		if e.Service.Address == "" {
-			e.Service.Address = e.Node.Address
+		address := g.draw(s.random)
+		// Drawing again among the best after a miss gives each of those its exact share.
+		if doubt(address) > 0 {
+			var least group
+			for _, i := range g {
+				if len(least) == 0 || doubt(i.address) < doubt(least[0].address) {
+					least = group{}.with(i)
+				} else if doubt(i.address) == doubt(least[0].address) {
+					least = least.with(i)
+				}
+			}
+			address = least.draw(s.random)
 		}
-		address := net.JoinHostPort(e.Service.Address, fmt.Sprint(e.Service.Port))
-		cost := float64(tried[address])*2e9 + *e.Rank // orders by tries, then avoidance, then rank
-		_, failed := s.avoided[address]
-		if failed {
-			cost += 1e9
-		}
-		// An instance draws the smallest of these exponential variates in proportion to its weight.
-		draw := s.random.ExpFloat64() / math.Max(e.Weight, 1e-9)
-		if cost < leastCost || (cost == leastCost && draw < leastDraw) {
-			best, avoided, leastCost, leastDraw = address, failed, cost, draw
+		if best == "" || doubt(address) < doubt(best) {
+			best = address
 		}
 	}
-	return best, avoided
+	// One call tries a failed instance, and keeps the others away.
+	if _, isTrial = s.failed[best]; isTrial {
+		s.failed[best] = now.Add(avoidFor + options.Timeout)
+	}
+	return best, isTrial
 }
 
-func (s *Service) avoid(address string, duration time.Duration) {
+// record notes whether an instance has failed.
+func (s *Service) record(address string, hasFailed bool) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
-	s.avoided[address] = time.Now().Add(duration)
+	for other, due := range s.failed {
+		if other == address || time.Since(due) > forgetAfter {
+			delete(s.failed, other)
+		}
+	}
+	if hasFailed {
+		s.failed[address] = time.Now().Add(avoidFor)
+	}
 }
 
 // Options describe a call.
@@ -214,7 +277,7 @@ func (s *Service) Call(ctx context.Context, options Options, request func(ctx co
 	}
 	err := fmt.Errorf("no instance of %s is usable: `shoal checks %[1]s` says why", s.name)
 	for try, tried := 0, map[string]int{}; try < maxTries; try++ {
-		address, wasAvoided := s.choose(tried, options.Standby)
+		address, isTrial := s.choose(tried, options)
 		if address == "" {
 			break
 		}
@@ -234,8 +297,8 @@ func (s *Service) Call(ctx context.Context, options Options, request func(ctx co
 		err = request(tryCtx, address)
 		timedOut := tryCtx.Err() != nil
 		cancel()
-		if err == nil && wasAvoided {
-			s.avoid(address, 0)
+		if err == nil && isTrial {
+			s.record(address, false)
 		}
 		// The caller's own cancellation is not the instance's fault. A socket may notice a deadline before ctx does.
 		if deadline, ok := ctx.Deadline(); err == nil || ctx.Err() != nil || (ok && time.Until(deadline) <= 0) {
@@ -244,9 +307,12 @@ func (s *Service) Call(ctx context.Context, options Options, request func(ctx co
 		cannotConnect := askedInstance.Load() || (dialedAtOnce.Load() && isDialError(err, address))
 		unsent := errors.Is(err, ErrTryAnother) || (cannotConnect && !connected.Load())
 		if !unsent && !timedOut && !isBroken(err, askedInstance.Load()) {
+			if isTrial {
+				s.record(address, false)
+			}
 			break
 		}
-		s.avoid(address, avoidFor)
+		s.record(address, true)
 		if !unsent && !options.Idempotent {
 			break
 		}

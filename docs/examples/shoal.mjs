@@ -12,6 +12,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 const socketPath = process.env.SHOAL_SOCKET || "/run/shoal/agent.sock";
 const TRIES = 3;
 const AVOID_MS = 10_000;
+const FORGET_MS = 60_000;
 // Error codes of Node, fetch, Postgres and MySQL, and the messages of libraries that have no code for this.
 const NETWORK_ERRORS = [
   /^(ECONN[A-Z]+|EPIPE|ETIMEDOUT|E(HOST|NET)UNREACH|ENOTFOUND|EAI_AGAIN|ERR_STREAM_PREMATURE_CLOSE)$/,
@@ -36,11 +37,11 @@ async function api(method, path, { body, background }) {
   return { content, index: response.headers["x-consul-index"] };
 }
 
-/** Repeats `step` for the life of the process, and logs the start of each outage.
- * @param {number} pause in ms @param {() => Promise<unknown>} step */
-async function repeat(pause, step) {
-  for (let failing = false; ; ) {
-    await sleep(failing ? 250 : pause, null, { ref: false });
+/** Repeats `step` while `wanted`, and logs the start of each outage.
+ * @param {() => number} pause in ms @param {() => Promise<unknown>} step */
+async function repeat(pause, step, wanted = () => true) {
+  for (let failing = false; wanted(); ) {
+    await sleep(failing ? 250 : pause(), null, { ref: false });
     try {
       await step();
       failing = false;
@@ -61,11 +62,12 @@ export async function register(name, port) {
     api("PUT", "agent/service/register", { body, background }).then(() => pass(background));
   await add(false);
   let registered = true;
-  repeat(1000, async () => {
+  const heartbeat = async () => {
     if (!registered) return;
     // Status 404 means that the agent has lost the instance.
     await pass().catch((error) => (registered && error.status === 404 ? add() : Promise.reject(error)));
-  });
+  };
+  repeat(() => 1000, heartbeat);
 
   // An exiting process cannot wait for I/O, so a child process sends the request.
   const deregister = () => {
@@ -117,38 +119,77 @@ for (const [channel, observe] of Object.entries(observers)) {
   subscribe(channel, (event) => observe(event, onConnection.getStore()));
 }
 
-/** Follows a service for the life of the process, and keeps the last list while the agent is away.
- * Rejects if the first lookup fails. @param {string} name */
-export async function follow(name) {
-  /** @type {{ Node: { Address: string }, Service: { Address: string, Port: number },
-   *   Rank?: number, Weight?: number, LeftOut?: string }[]} */
-  let entries = [];
-  let index = "0";
-  /** When the avoidance of each address ends. @type {Map<string, number>} */
-  const avoided = new Map();
+/** The instances of one rank. Each has the sum of the weights up to its own.
+ * @typedef {{ address: string, weight: number, sum: number, standby: boolean }[]} Group */
+
+/** Returns an address at random by weight. @param {Group} group */
+function draw(group) {
+  let [low, high] = [0, group.length - 1];
+  for (const point = Math.random() * group[high].sum; low < high; ) {
+    const middle = (low + high) >> 1;
+    if (group[middle].sum > point) high = middle;
+    else low = middle + 1;
+  }
+  return group[low].address;
+}
+
+/** @param {Group} group @param {Omit<Group[0], "sum">} instance */
+function append(group, instance) {
+  group.push({ ...instance, sum: (group.at(-1)?.sum ?? 0) + instance.weight });
+  return group;
+}
+
+/** Returns a list whose groups stay current until it is dropped. @param {string} name */
+async function watch(name) {
+  const list = { groups: /** @type {Group[]} */ ([]) };
+  const held = new WeakRef(list);
+  let [index, pause] = ["0", 5];
   const update = async (background = true) => {
-    const path = `health/service/${encodeURIComponent(name)}?ranked&prefer=passing&wait=5s&index=${index}`;
+    const [path, before] = [`health/service/${encodeURIComponent(name)}?ranked&prefer=passing&wait=5s&index=`, index];
     index = "0"; // after a failure, ask without waiting
-    const response = await api("GET", path, { background });
-    [entries, index] = [JSON.parse(response.content), response.index];
+    const response = await api("GET", path + before, { background });
+    const [entries, groups] = [JSON.parse(response.content), /** @type {Group[]} */ ([])];
+    for (const { Node, Service, Rank, Weight, LeftOut } of entries) {
+      if (Rank === undefined) continue; // only usable instances have a rank
+      const host = Service.Address || Node.Address;
+      const address = `${host.includes(":") ? `[${host}]` : host}:${Service.Port}`;
+      groups[Rank] = append(groups[Rank] ?? [], { address, weight: Weight || 1e-9, standby: LeftOut === "standby" });
+    }
+    Object.assign(held.deref() ?? {}, { groups: groups.filter(Boolean) });
+    // After a change, the pause grows with the list, so that a deployment cannot take the application's core.
+    [index, pause] = [response.index, ["0", response.index].includes(before) ? 5 : 5 + entries.length / 20];
   };
   await update(false);
-  repeat(5, update);
+  const isHeld = () => Boolean(held.deref());
+  repeat(() => pause, update, isHeld);
+  return list;
+}
+
+/** Follows a service until the result is dropped, and keeps the last list while the agent is away.
+ * Rejects if the first lookup fails. @param {string} name */
+export async function follow(name) {
+  const list = await watch(name);
+  /** When each failed address is due for a trial. @type {Map<string, number>} */
+  const failed = new Map();
 
   /** @param {string[]} tried @param {boolean} standby */
   function choose(tried, standby) {
-    for (const [address, until] of avoided) if (until <= performance.now()) avoided.delete(address);
-    const candidates = entries.flatMap(({ Node, Service, Rank, Weight, LeftOut }) => {
-      if (Rank === undefined || (LeftOut === "standby" && !standby)) return []; // only usable instances have a rank
-      const host = Service.Address || Node.Address;
-      const address = `${host.includes(":") ? `[${host}]` : host}:${Service.Port}`;
-      // An instance draws the smallest of these exponential variates in proportion to its weight.
-      const draw = -Math.log(Math.random()) / (Weight || 1e-9);
-      const tries = tried.filter((other) => other === address).length;
-      return { address, tries, failed: avoided.has(address), Rank, draw };
-    });
-    candidates.sort((a, b) => a.tries - b.tries || +a.failed - +b.failed || a.Rank - b.Rank || a.draw - b.draw);
-    return candidates.at(0);
+    /** @param {string} address */
+    const doubt = (address) =>
+      2 * tried.filter((other) => other === address).length + +((failed.get(address) ?? 0) > performance.now());
+    let best;
+    for (const group of list.groups.filter(([first]) => standby || !first.standby)) {
+      let address = draw(group);
+      // Drawing again among the best after a miss gives each of those its exact share.
+      if (doubt(address)) {
+        const doubts = group.map((instance) => doubt(instance.address));
+        const least = doubts.reduce((one, other) => Math.min(one, other));
+        address = draw(group.filter((_, at) => doubts[at] === least).reduce(append, []));
+      }
+      if (!best || doubt(address) < doubt(best)) best = address;
+      if (!doubt(best)) break;
+    }
+    return best;
   }
 
   return {
@@ -161,25 +202,32 @@ export async function follow(name) {
       if (!(timeout > 0)) throw new RangeError(`timeout is ${timeout}: expected a positive number of milliseconds`);
       let lastError;
       for (const tried = []; tried.length < TRIES; ) {
-        const chosen = choose(tried, standby);
-        if (!chosen) break;
-        tried.push(chosen.address);
+        const address = choose(tried, standby);
+        if (!address) break;
+        tried.push(address);
+        // One call tries a failed instance, and keeps the others away.
+        const isTrial = failed.has(address);
+        if (isTrial) failed.set(address, performance.now() + Math.max(AVOID_MS, timeout));
         const signal = AbortSignal.timeout(Math.ceil(timeout));
         let connected = false;
         const report = () => {
           connected = true;
         };
         try {
-          const send = () => request(chosen.address, signal);
+          const send = () => request(address, signal);
           const result = await (idempotent ? send() : onConnection.run(report, send));
-          if (chosen.failed) avoided.delete(chosen.address);
+          if (isTrial) failed.delete(address);
           return result;
         } catch (error) {
           const unsent =
             causedBy(error, (cause) => cause instanceof TryAnotherError) ||
-            (!connected && causedBy(error, (cause) => isConnectError(cause, chosen.address)));
-          if (!(unsent || signal.aborted || causedBy(error, isNetworkError))) throw error;
-          avoided.set(chosen.address, performance.now() + AVOID_MS);
+            (!connected && causedBy(error, (cause) => isConnectError(cause, address)));
+          if (!(unsent || signal.aborted || causedBy(error, isNetworkError))) {
+            if (isTrial) failed.delete(address);
+            throw error;
+          }
+          for (const [other, due] of failed) if (due < performance.now() - FORGET_MS) failed.delete(other);
+          failed.set(address, performance.now() + AVOID_MS);
           if (!(unsent || idempotent)) throw error;
           lastError = error;
         }

@@ -1,7 +1,7 @@
 //! A list of instances that follows a service, for programs that choose one for each request.
 
-use super::resolve::ChoiceGroups;
-use super::{Client, Endpoint, Error, random};
+use super::choices::ChoiceGroups;
+use super::{Client, Endpoint, Error};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,6 +10,10 @@ use tokio::time::{Instant, sleep};
 
 /// Changes within this time share one request for the list.
 const COALESCE: Duration = Duration::from_millis(5);
+/// After a change, the pause grows with the list, so that a deployment cannot take a core.
+const PAUSE_PER_INSTANCE: Duration = Duration::from_micros(50);
+/// An address that no call has tried for this long after its avoidance is forgotten.
+const FORGET_AFTER: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 type EndpointKey = (String, u16);
@@ -27,8 +31,14 @@ impl AvoidedEndpoints {
 
     pub(super) fn insert(&self, endpoint: &Endpoint, time: Duration) {
         let mut avoided = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        avoided.retain(|_, (since, time)| since.elapsed() < *time);
+        avoided.retain(|_, (since, time)| since.elapsed() < time.saturating_add(FORGET_AFTER));
         avoided.insert(key(endpoint), (Instant::now(), time));
+    }
+
+    /// Avoids the endpoint again if it was avoided lately, and returns whether it was.
+    pub(super) fn renew(&self, endpoint: &Endpoint, time: Duration) -> bool {
+        let mut avoided = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        avoided.get_mut(&key(endpoint)).map(|entry| *entry = (Instant::now(), time)).is_some()
     }
 
     pub(super) fn remove(&self, endpoint: &Endpoint) {
@@ -98,7 +108,11 @@ impl Client {
             sleep(if known == 0 { RETRY_PAUSE } else { COALESCE }).await;
             match self.groups_after(known, name).await {
                 Ok((groups, index)) => {
+                    let pause = PAUSE_PER_INSTANCE * u32::try_from(groups.listed).unwrap_or(u32::MAX);
                     list.send_replace(groups);
+                    if ![0, index].contains(&known) {
+                        sleep(pause).await;
+                    }
                     known = index;
                 }
                 Err(error) if known != 0 => {
@@ -129,13 +143,7 @@ impl Balancer {
     /// Chooses an instance as [`Client::choose`] does. An avoided one is chosen only if there is no other, not even a standby
     /// or one in another zone.
     pub fn choose(&self) -> Option<Endpoint> {
-        let current = self.groups.borrow();
-        let groups = &current.groups;
-        let is_other = |endpoint: &&Endpoint| !self.avoided.contains(endpoint);
-        let other = groups
-            .iter()
-            .find_map(|group| Endpoint::choose_by(group.iter().filter(is_other).collect(), random::bits()));
-        other.or_else(|| Endpoint::choose_by_weight(groups.first()?)).cloned()
+        self.groups.borrow().pick(true, |endpoint| self.avoided.contains(endpoint).into()).cloned()
     }
 
     /// Leaves out an instance for some time, because a request to it has failed. Its checks may need seconds to notice.

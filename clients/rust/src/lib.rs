@@ -39,6 +39,7 @@ mod admin;
 mod answers;
 mod balancer;
 mod calls;
+mod choices;
 mod claim;
 mod error;
 mod keep_alive;

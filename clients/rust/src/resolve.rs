@@ -1,4 +1,5 @@
 use super::address::authority;
+use super::choices::{ChoiceGroups, RankGroup};
 use super::{Client, Error, Health, Instance, Query, random};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,30 +20,6 @@ pub struct RankedInstance {
     /// Its share of the traffic within its group. `None` if it was not compared, for example because it is not usable.
     #[serde(rename = "Weight", default)]
     pub weight: Option<u32>,
-}
-
-/// The usable instances of a service, for a caller that chooses one for each request.
-#[derive(Debug)]
-pub(super) struct ChoiceGroups {
-    /// What [`Client::resolve`] returns.
-    pub(super) preferred: Vec<Endpoint>,
-    /// The instances to choose from, and those to fall back to, in this order.
-    pub(super) groups: Vec<Vec<Endpoint>>,
-    /// How many of the `groups` come before the standbys, which rank last.
-    pub(super) primary_groups: usize,
-}
-
-impl ChoiceGroups {
-    pub(super) fn new(found: &[RankedInstance]) -> Self {
-        let is_preferred = |it: &&RankedInstance| it.left_out.as_deref().is_none_or(|why| why == "warning");
-        let preferred: Vec<_> = found.iter().filter(is_preferred).cloned().collect();
-        let (standbys, primaries): (Vec<_>, Vec<_>) =
-            found.iter().cloned().partition(|ranked| ranked.left_out.as_deref() == Some("standby"));
-        let mut groups = Endpoint::groups(&primaries);
-        let primary_groups = groups.len();
-        groups.extend(Endpoint::groups(&standbys));
-        Self { preferred: Endpoint::groups(&preferred).concat(), groups, primary_groups }
-    }
 }
 
 /// The address of one usable instance of a service. Displays as [`join`](Self::join) writes it.
@@ -113,8 +90,12 @@ impl Endpoint {
 
     /// Like [`Self::usable`], in one group for each rank, the preferred group first.
     pub fn groups(instances: &[RankedInstance]) -> Vec<Vec<Self>> {
-        let mut usable: Vec<_> = instances.iter().filter(|it| it.instance.health().is_usable()).collect();
-        usable.sort_by_key(|it| (it.rank, it.instance.health()));
+        Self::groups_of(instances.iter())
+    }
+
+    pub(super) fn groups_of<'a>(instances: impl Iterator<Item = &'a RankedInstance>) -> Vec<Vec<Self>> {
+        let mut usable: Vec<_> = instances.filter(|it| it.instance.health().is_usable()).collect();
+        usable.sort_by_cached_key(|it| (it.rank, it.instance.health()));
         usable
             .chunk_by(|a, b| a.rank == b.rank)
             .map(|group| group.iter().map(|it| Self::from(*it)).collect())
@@ -134,16 +115,8 @@ impl Endpoint {
         Self::choose_by(endpoints.iter().collect(), random::bits())
     }
 
-    pub(super) fn choose_by(candidates: Vec<&Self>, random: u64) -> Option<&Self> {
-        // If no instance has a share of traffic, all have the same one: callers need some instance.
-        let is_weighted = candidates.iter().any(|endpoint| endpoint.weight > 0);
-        let weight = |endpoint: &Self| if is_weighted { u64::from(endpoint.weight) } else { 1 };
-        let total: u64 = candidates.iter().map(|endpoint| weight(endpoint)).sum();
-        let mut sum = 0;
-        candidates.into_iter().find(|endpoint| {
-            sum += weight(endpoint);
-            random % total < sum
-        })
+    fn choose_by(candidates: Vec<&Self>, random: u64) -> Option<&Self> {
+        RankGroup::new(candidates).draw(random).copied()
     }
 }
 
@@ -178,7 +151,7 @@ impl Client {
     /// Each call asks the agent. To choose often without that, use [`Client::follow`].
     pub async fn choose(&self, name: &str) -> Result<Option<Endpoint>, Error> {
         let (found, _) = self.groups_after(0, name).await?;
-        Ok(found.groups.first().and_then(|group| Endpoint::choose_by_weight(group)).cloned())
+        Ok(found.pick(true, |_| 0).cloned())
     }
 }
 

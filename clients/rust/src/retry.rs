@@ -84,7 +84,7 @@ impl Balancer {
     /// Runs `request` for one instance, and tries others if it fails, three times at most.
     ///
     /// `request` makes one request, and must give up after the timeout that it is given. Every error counts against the
-    /// instance, which calls then avoid for 10 s. So return a response such as status 404 as `Ok`.
+    /// instance, which calls then avoid, apart from one trial every 10 s. So return a response such as status 404 as `Ok`.
     ///
     /// Unless the request is [idempotent](CallOptions::idempotent), it is retried only if its first connection was refused
     /// or unreachable, or if the error is a [`TryAnother`]. The package's README has the details and an example.
@@ -98,12 +98,13 @@ impl Balancer {
     {
         let (mut tried, mut failure) = (Vec::new(), None);
         while let Some(endpoint) = self.choose_for_call(&tried, options.uses_standby) {
-            let had_failed = self.failed.contains(&endpoint);
+            // One call tries a failed instance, and keeps the others away. A request that began before the failure of
+            // another does not prove a recovery.
+            let is_trial = self.failed.renew(&endpoint, AVOID_FOR.max(options.timeout));
             let (result, trace) = RequestTrace::record(request(endpoint.clone(), options.timeout)).await;
             let error = match result {
                 Ok(response) => {
-                    // A request that began before the failure of another does not prove a recovery.
-                    if had_failed {
+                    if is_trial {
                         self.failed.remove(&endpoint);
                     }
                     return Ok(response);
@@ -129,20 +130,13 @@ impl Balancer {
 
     /// Prefers instances that this call has not tried, then those that are not avoided, and then the better group.
     fn choose_for_call(&self, tried: &[Endpoint], uses_standby: bool) -> Option<Endpoint> {
-        let current = self.groups.borrow();
-        let allowed = if uses_standby { current.groups.len() } else { current.primary_groups };
-        let mut candidates = Vec::new();
-        for (rank, group) in current.groups.iter().take(allowed).enumerate() {
-            for endpoint in group {
-                let is_same =
-                    |other: &&Endpoint| other.address == endpoint.address && other.port == endpoint.port;
-                let is_avoided = self.failed.contains(endpoint) || self.avoided.contains(endpoint);
-                candidates.push(((tried.iter().filter(is_same).count(), is_avoided, rank), endpoint));
-            }
-        }
-        let least = candidates.iter().map(|(doubt, _)| *doubt).min()?;
-        let best = candidates.into_iter().filter(|(doubt, _)| *doubt == least).map(|(_, endpoint)| endpoint);
-        Endpoint::choose_by(best.collect(), super::random::bits()).cloned()
+        let doubt = |endpoint: &Endpoint| {
+            let is_same =
+                |other: &&Endpoint| other.address == endpoint.address && other.port == endpoint.port;
+            let is_avoided = self.failed.contains(endpoint) || self.avoided.contains(endpoint);
+            2 * tried.iter().filter(is_same).count() + usize::from(is_avoided)
+        };
+        self.groups.borrow().pick(uses_standby, doubt).cloned()
     }
 }
 
@@ -150,7 +144,7 @@ impl Balancer {
 mod tests {
     use super::*;
     use crate::RankedInstance;
-    use crate::resolve::ChoiceGroups;
+    use crate::choices::ChoiceGroups;
     use proptest::prelude::*;
     use serde_json::json;
     use std::future::ready;
@@ -231,6 +225,32 @@ mod tests {
                 prop_assert_eq!(has_succeeded, tried.last().is_some_and(|port| behaviours[*port] == Behaviour::Responds));
             }
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_call_tries_a_failed_instance_each_time() {
+        let (balancer, mut calls) = (balancer(&[0, 0, 0]), tokio::task::JoinSet::new());
+        for _ in 0..4_000 {
+            let balancer = balancer.clone();
+            calls.spawn(async move {
+                let began = tokio::time::Instant::now();
+                let request = |endpoint: Endpoint, timeout| async move {
+                    if endpoint.port > 0 {
+                        return Ok(());
+                    }
+                    tokio::time::sleep(timeout).await;
+                    Err("timed out".into())
+                };
+                balancer.call(OPTIONS.idempotent(), request).await.unwrap();
+                (began, !began.elapsed().is_zero())
+            });
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+
+        let mut results = calls.join_all().await;
+
+        results.sort();
+        assert_eq!(results[500..].iter().filter(|(_, has_waited)| *has_waited).count(), 3);
     }
 
     #[test]

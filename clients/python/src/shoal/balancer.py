@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import inspect
-import json
 import logging
 import os
-import random
 import threading
 import time
-from collections.abc import Awaitable, Callable, Sequence
+import weakref
+from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from shoal.calling import AvoidedAddresses, CallTries
-from shoal.catalog import Address, Instance, parse_health, preferred
-from shoal.errors import Error, InvalidArgumentError, NoHealthyInstanceError, UnknownServiceError
+from shoal.catalog import Address, Instance
+from shoal.choices import Choices
+from shoal.errors import Error, InvalidArgumentError
 from shoal.process import suits_threads
 from shoal.transport import Agent, Interrupter, quoted, seconds
 
@@ -23,6 +23,8 @@ _Result = TypeVar("_Result")
 
 # Seconds between two requests for the list: after an answer, and after a failure.
 _PAUSE, _RETRY_PAUSE = 0.005, 0.5
+# After a change, the pause grows with the list, so that a deployment cannot take the application's core.
+_PAUSE_PER_INSTANCE = 0.00005
 # Without a thread, callers make the requests. An agent that hangs may delay one of them by this many seconds, and the
 # following pause is this many times as long as the failed request took.
 _CALLER_WAIT_MAX, _CALLER_PAUSE_FACTOR = 1.0, 10
@@ -38,21 +40,10 @@ def choices_path(name: str, tag: str | None) -> str:
     return ranked_path(name, tag) + "&prefer=passing"
 
 
-def choose_among(found: Sequence[Instance], name: str, tag: str | None) -> Address:
-    """Return the address of one healthy instance, at random by weight."""
-    if not found:
-        raise UnknownServiceError(f"no instance of {name!r} is registered" + (f" with tag {tag!r}" if tag else ""))
-    best = preferred(found)
-    if not best:
-        raise NoHealthyInstanceError(f"no instance of {name!r} is healthy: `shoal checks {name}` says why")
-    weights = [instance.weight for instance in best]
-    return random.choices(best, weights if any(weights) else None)[0].address
-
-
 class _Follower:
     """One process's copy of a list, and the thread that updates it. A forked process makes a new follower."""
 
-    def __init__(self, agent: Agent, name: str, tag: str | None, known: list[Instance] | Error) -> None:
+    def __init__(self, agent: Agent, name: str, tag: str | None, known: Choices | Error) -> None:
         self._agent, self._name, self._tag = agent, name, tag
         self.known = known
         # For each process ID, the follower that won the race to replace this one.
@@ -81,7 +72,8 @@ class _Follower:
         """Wait until the list differs from the known one, or for half of the time that the agent may take."""
         wait = f"&index={self._index}&wait={int(agent.timeout * 500) + 1}ms"
         with agent.open("GET", choices_path(self._name, self._tag) + wait, interrupter=self._interrupter) as answer:
-            self.known = parse_health(json.load(answer))
+            earlier = self.known if isinstance(self.known, Choices) else Choices(self._name, self._tag)
+            self.known = earlier.updated(answer.read())
             if self._thread:
                 self._index = int(answer.headers.get("X-Consul-Index", 0))
 
@@ -116,8 +108,11 @@ class _Follower:
     def _follow(self) -> None:
         pause = _PAUSE
         while not self._interrupter.wait(pause) and not self.is_inherited:
+            before = self._index
             self.update(self._agent)
             pause = _PAUSE if self._index else _RETRY_PAUSE
+            if before not in (0, self._index) and isinstance(self.known, Choices):
+                pause += _PAUSE_PER_INSTANCE * len(self.known.instances)
         if self.is_inherited:
             # This is a greenlet that the fork has copied. `threading` has forgotten it, so its exit would raise.
             threading.Event().wait()
@@ -127,7 +122,7 @@ class _Follower:
 
 
 class Balancer:
-    """The instances of one service, which a thread keeps up to date until `close` or the end of a `with` block.
+    """The instances of one service, which a thread keeps up to date until the list is closed or dropped.
 
     Its methods read from memory, so threads and asyncio can use them. While the agent is away, the last list stays and
     a warning is logged. In a forked process, the first call waits for a fresh list and starts a new thread. In uWSGI's
@@ -143,7 +138,7 @@ class Balancer:
         # `choose` ignores the failures of `call`, because they would send its caller to a standby.
         self._failed = AvoidedAddresses()
         self._is_closed = False
-        self._follower = _Follower(agent, name, tag, [])
+        self._follower = _Follower(agent, name, tag, Choices(name, tag))
         try:
             self._follower.read(agent)
         except Error as error:
@@ -151,7 +146,12 @@ class Balancer:
                 raise
             self._follower.known = error
         if suits_threads():
-            self._follower.start()
+            self._start(self._follower)
+
+    def _start(self, follower: _Follower) -> None:
+        follower.start()
+        # At exit, the thread is a daemon and needs no stopping.
+        weakref.finalize(self, follower.stop).atexit = False
 
     def _current_follower(self) -> _Follower:
         """Return a follower whose list is up to date, or that has logged why it is not."""
@@ -168,28 +168,27 @@ class Balancer:
         successor.update(self._agent)
         if follower.successors.setdefault(os.getpid(), successor) is successor:
             try:
-                successor.start()
+                self._start(successor)
             finally:  # If the thread did not start, the next caller tries again.
                 self._follower = successor
             if self._is_closed:
                 successor.stop()
         return successor
 
-    @property
-    def instances(self) -> list[Instance]:
-        """All instances, healthy or not."""
+    def _choices(self) -> Choices:
         known = self._current_follower().known
         if isinstance(known, Error):
             raise type(known)(f"the instances of {self._name!r} are not known yet: {known}")
-        return list(known)
+        return known
+
+    @property
+    def instances(self) -> list[Instance]:
+        """All instances, healthy or not."""
+        return list(self._choices().instances)
 
     def choose(self) -> Address:
         """Return the address of one healthy instance. An avoided one is chosen only if there is no other."""
-        found = self.instances
-        return self._choose_among([i for i in found if i.is_usable and i.address not in self._avoided] or found)
-
-    def _choose_among(self, found: Sequence[Instance]) -> Address:
-        return choose_among(found, self._name, self._tag)
+        return self._choices().pick(self._avoided.__contains__)
 
     def avoid(self, address: Address, duration: float = 10.0) -> None:
         """Leave out an instance for some seconds, because a request to it has failed."""
@@ -206,8 +205,8 @@ class Balancer:
         """Return `request(address, timeout)` for one instance, and try others if that instance fails.
 
         `request` makes one request, and must give up after `timeout` seconds. After a network error or a timeout, calls
-        avoid that instance for 10 s. There are three tries at most, and the last one's exception is raised as it is.
-        Other exceptions, such as for an HTTP status, are raised at once.
+        avoid that instance for 10 s, and then until one trial call succeeds. There are three tries at most, and the last
+        one's exception is raised as it is. Other exceptions, such as for an HTTP status, are raised at once.
 
         - `idempotent`: the request is safe to repeat. Otherwise it is retried only if it is known not to have been
           sent, because the connection could not be made or because `request` has raised `TryAnotherError`.
@@ -215,7 +214,7 @@ class Balancer:
         """
         tries = CallTries(self._failed, self._avoided, timeout=timeout, idempotent=idempotent, standby=standby)
         while True:
-            address = tries.choose(self.instances, self._choose_among)
+            address = tries.choose(self._choices())
             with tries.attempt(address):
                 result = request(address, tries.timeout)
                 if inspect.iscoroutine(result):
@@ -234,7 +233,7 @@ class Balancer:
         """Like `call`, for a request that is awaited."""
         tries = CallTries(self._failed, self._avoided, timeout=timeout, idempotent=idempotent, standby=standby)
         while True:
-            address = tries.choose(self.instances, self._choose_among)
+            address = tries.choose(self._choices())
             with tries.attempt(address):
                 return await request(address, tries.timeout)
 

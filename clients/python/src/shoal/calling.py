@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 
-from shoal.catalog import Address, Instance
+from shoal.catalog import Address
+from shoal.choices import Choices
+from shoal.errors import Error
 from shoal.failures import FailureKind, classify
 from shoal.transport import seconds
 
 _TRIES_MAX = 3
 _AVOID_SECONDS = 10.0
+# An address that no call has tried for this long after its avoidance is forgotten.
+_FORGET_SECONDS = 60.0
 
 
 class AvoidedAddresses:
@@ -25,15 +29,22 @@ class AvoidedAddresses:
         """Return whether the address is avoided now."""
         return self._until.get(address, float("-inf")) > time.monotonic()
 
+    def renew(self, address: Address, duration: float) -> bool:
+        """Avoid an address again if it was avoided lately, and return whether it was."""
+        is_known = address in self._until
+        if is_known:
+            self._until[address] = time.monotonic() + duration
+        return is_known
+
     def add(self, address: Address, duration: float) -> None:
-        """Avoid an address for some seconds, and forget those whose time is over."""
-        now = time.monotonic()
-        self._until[address] = now + duration
+        """Avoid an address for some seconds, and forget those whose time is long over."""
+        self._until[address] = time.monotonic() + duration
+        long_ago = time.monotonic() - _FORGET_SECONDS
         for known, until in self._until.copy().items():
-            if until <= now:
+            if until <= long_ago:
                 # Another thread may have avoided this address again since the copy.
-                latest = self._until.pop(known, now)
-                if latest > now:
+                latest = self._until.pop(known, long_ago)
+                if latest > long_ago:
                     self._until.setdefault(known, latest)
 
     def discard(self, address: Address) -> None:
@@ -54,23 +65,26 @@ class CallTries:
         self._tried: list[Address] = []
         self._last_error: Exception | None = None
 
-    def choose(self, found: Sequence[Instance], choose_among: Callable[[Sequence[Instance]], Address]) -> Address:
+    def choose(self, choices: Choices) -> Address:
         """Prefer instances that this call has not tried, and among those the ones that are not avoided."""
-        allowed = [i for i in found if i.is_usable and (self._uses_standby or not i.is_standby)]
-        if not allowed and self._last_error:
-            raise self._last_error
-        doubts = [self._doubt(instance.address) for instance in allowed]
-        least = min(doubts, default=None)
-        return choose_among([i for i, doubt in zip(allowed, doubts) if doubt == least] or found)
+        try:
+            return choices.pick(self._doubt, standby=self._uses_standby)
+        except Error:
+            if self._last_error is None:
+                raise
+        raise self._last_error
 
-    def _doubt(self, address: Address) -> tuple[int, bool]:
-        return self._tried.count(address), address in self._failed or address in self._avoided
+    def _doubt(self, address: Address) -> int:
+        return 2 * self._tried.count(address) + (address in self._failed or address in self._avoided)
 
     @contextmanager
     def attempt(self, address: Address) -> Iterator[None]:
         """Surround one request, and suppress its exception if another try is to follow."""
         self._tried.append(address)
-        started, had_failed = time.monotonic(), address in self._failed
+        started = time.monotonic()
+        # One call tries a failed instance, and keeps the others away. A request that began before the failure of
+        # another does not prove a recovery.
+        is_trial = self._failed.renew(address, max(_AVOID_SECONDS, self.timeout))
         try:
             yield
         except Exception as error:
@@ -79,12 +93,13 @@ class CallTries:
             if kind is FailureKind.UNRELATED and elapsed >= self.timeout:
                 kind = FailureKind.NO_RESPONSE  # the timeout of a library that we do not know
             if kind is FailureKind.UNRELATED:
+                if is_trial:
+                    self._failed.discard(address)
                 raise
             self._failed.add(address, _AVOID_SECONDS)
             if len(self._tried) == _TRIES_MAX or not (kind is FailureKind.NOT_SENT or self._is_idempotent):
                 raise
             self._last_error = error
         else:
-            # A request that began before the failure of another does not prove a recovery.
-            if had_failed:
+            if is_trial:
                 self._failed.discard(address)

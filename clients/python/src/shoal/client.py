@@ -6,8 +6,9 @@ import os
 from collections.abc import Iterable, Mapping
 
 from shoal.address import AgentAddress, host_and_port
-from shoal.balancer import Balancer, choices_path, choose_among, ranked_path
+from shoal.balancer import Balancer, choices_path, ranked_path
 from shoal.catalog import Address, Instance, parse_health, preferred
+from shoal.choices import Choices
 from shoal.errors import InvalidArgumentError, UnknownServiceError
 from shoal.registration import REMOVED_AFTER, Registration, ttl_check
 from shoal.route import Route
@@ -140,7 +141,7 @@ class Client:
 
     def choose(self, name: str, *, tag: str | None = None) -> Address:
         """Return the address of one healthy instance, at random by weight."""
-        return choose_among(self._agent.get(choices_path(name, tag), parse_health), name, tag)
+        return Choices(name, tag, self._agent.get(choices_path(name, tag), parse_health)).pick()
 
     def follow(self, name: str, *, tag: str | None = None, start_without_agent: bool = False) -> Balancer:
         """Return a list of instances that follows all changes, to choose one for each request.
