@@ -13,8 +13,10 @@ use crate::model::MemberStatus;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of services that all templates together may ask about.
-pub(super) const TOPICS_MAX: usize = 10_000;
+/// The number of services that all templates together can ask about.
+const SERVICES_MAX: usize = 10_000;
+/// HAProxy's template asks twice about a service. The rest is for lists such as `services()`.
+pub(super) const TOPICS_MAX: usize = 2 * SERVICES_MAX + 100;
 
 /// Lets the agent choose the nearest cluster with usable instances.
 pub(super) const ANY_CLUSTER: &str = "any";
@@ -374,7 +376,7 @@ impl TemplateTable {
 
 /// The error of templates that ask about more than [`TOPICS_MAX`] services.
 pub(super) fn too_many() -> String {
-    format!("templates ask about more than {TOPICS_MAX} services")
+    format!("templates ask about more than {SERVICES_MAX} services")
 }
 
 async fn instances(
