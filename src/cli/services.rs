@@ -4,15 +4,15 @@ use super::Exit;
 use super::link::ClusterFlag;
 use super::support::args::Common;
 use super::support::routing_status::{
-    InstanceLine, NOTE_CHARS_MAX, RoutingTable, instances_at, print_instances,
+    InstanceLine, NOTE_CHARS_MAX, RoutingTable, instances_at, print_instances, routing_rows,
 };
 use super::support::service_health::{self, HealthTable};
 use super::support::service_name;
 use crate::client::{Client, Endpoint, Health, Instance, Query};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use crate::history::Routing;
 use crate::history::when::When;
+use crate::history::{Routing, RoutingRow};
 use crate::model::{CheckStatus, ServiceHealth};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -113,34 +113,36 @@ struct ServiceRow<'a> {
 
 async fn summary(client: &Client, query: &Query, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let (mut rows, filtered) = (Vec::new(), *query != Query::default());
-    let mut names: Vec<String> = client.services().await?.into_keys().collect();
+    let mut services: BTreeMap<String, Vec<RoutingRow>> = BTreeMap::new();
+    // Unlike a caller's lookup, `passing` also lists waiting standbys.
+    for row in routing_rows(client, None, &Query { passing: false, ..query.clone() }).await? {
+        if !query.passing || row.status == Health::Passing.as_str() || row.last_resort {
+            services.entry(row.service.to_lowercase()).or_default().push(row);
+        }
+    }
     let healths = HealthTable::fetch(client, None).await?;
     let vanished = healths.reports().filter(|report| report.health == ServiceHealth::Vanished && !filtered);
-    names.extend(vanished.map(|report| report.service.clone()));
-    names.sort();
-    names.dedup();
-    for name in names {
-        let report = healths.get(&name);
-        let has_vanished = report.is_some_and(|report| report.health == ServiceHealth::Vanished);
-        let instances = if has_vanished { Vec::new() } else { listed(client, &name, query).await? };
-        // The last instance was deregistered between the two requests.
-        if instances.is_empty() && !has_vanished {
-            continue;
-        }
-        let count = |wanted: &[Health]| instances.iter().filter(|i| wanted.contains(&i.health())).count();
+    services.extend(vanished.map(|report| (report.service.to_lowercase(), Vec::new())));
+    for (key, instances) in services {
+        let report = healths.get(&key);
+        let name = report.map_or_else(|| instances[0].service.clone(), |report| report.service.clone());
+        let count = |wanted: &[Health]| {
+            instances.iter().filter(|row| wanted.iter().any(|health| health.as_str() == row.status)).count()
+        };
         rows.push(ServiceRow {
             instances: instances.len(),
             passing: count(&[Health::Passing]),
             warning: count(&[Health::Warning]),
             critical: count(&[Health::Critical, Health::Maintenance]),
-            last_resort: instances.iter().filter(|i| i.is_last_resort()).count(),
-            tags: instances.iter().flat_map(|i| i.service.tags.iter().cloned()).collect(),
+            last_resort: instances.iter().filter(|row| row.last_resort).count(),
+            tags: instances.iter().flat_map(|row| row.tags.iter().cloned()).collect(),
             service: name,
             health: report.map(|report| report.health),
             reason: report.map(|report| report.reason.as_str()),
             since_unix_ms: report.map(|report| report.since_unix_ms),
         });
     }
+    rows.sort_by(|one, other| one.service.cmp(&other.service));
     let empty = if filtered { "no instance matches the filters" } else { "no services are registered" };
     let any_last_resort = rows.iter().any(|row| row.last_resort > 0);
     let mut header =

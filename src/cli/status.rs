@@ -2,6 +2,7 @@
 
 use super::Exit;
 use super::support::args::Common;
+use super::support::routing_status::routing_rows;
 use super::support::service_health::HealthTable;
 use super::support::status_age::unix_ms;
 use crate::client::{Check, Client, Error, Health, Query};
@@ -85,24 +86,26 @@ impl AgentSummary {
             members: members.iter().filter(|it| it.status != MemberStatus::Left).count(),
             suspect: with(MemberStatus::Suspect),
             failed: with(MemberStatus::Failed),
+            services: status.catalog.services,
+            instances: status.catalog.instances,
             maintenance: checks.find(|check| check.service_id.is_empty()).map(|check| check.notes),
             ..Self::default()
         };
-        let healths = HealthTable::fetch(client, None).await?;
+        let healths = HealthTable::fetch_exceptions(client).await?;
         summary.unhealthy =
             healths.reports().filter(|it| it.health != ServiceHealth::Healthy).cloned().collect();
         let unavailable = summary.unhealthy.iter().filter(|report| !report.health.is_available());
         summary.unavailable = unavailable.map(|report| report.service.clone()).collect();
-        for name in client.services().await?.into_keys() {
-            let (instances, report) = (client.health(&name, &Query::default()).await?, healths.get(&name));
-            for instance in instances.iter().filter(|it| it.node.name == summary.node) {
-                summary.local_instances += 1;
-                if instance.health() != Health::Passing && !report.is_some_and(HealthReport::has_writer) {
-                    summary.local_unhealthy.push(instance.service.id.clone());
-                }
+        let local =
+            routing_rows(client, None, &Query { node: Some(summary.node.clone()), ..Query::default() })
+                .await?;
+        summary.local_instances = local.len();
+        for row in local {
+            if row.status != Health::Passing.as_str()
+                && !healths.get(&row.service).is_some_and(HealthReport::has_writer)
+            {
+                summary.local_unhealthy.push(row.id);
             }
-            summary.services += usize::from(!instances.is_empty());
-            summary.instances += instances.len();
         }
         Ok(summary)
     }

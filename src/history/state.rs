@@ -231,6 +231,9 @@ pub(crate) struct RoutingRow {
     pub(crate) status: String,
     /// Why it is not passing, or why it is in use without its agent.
     pub(crate) reason: Option<String>,
+    /// The history does not record it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) last_resort: bool,
     #[serde(flatten)]
     pub(crate) routing: Routing,
 }
@@ -242,7 +245,7 @@ impl From<InstanceState> for RoutingRow {
         let exclusion = Some(state.exclusion.as_str()).filter(|reason| !reason.is_empty());
         let routing = Routing::of_parts(exclusion, ServiceLocality { region, zone }, state.priority);
         let reason = Some(without_passwords(&state.detail).into_owned()).filter(|detail| !detail.is_empty());
-        Self { node, id, service, address, port, tags, weight, status, reason, routing }
+        Self { node, id, service, address, port, tags, weight, status, reason, last_resort: false, routing }
     }
 }
 

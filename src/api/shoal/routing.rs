@@ -17,6 +17,7 @@ fn is_exception(routed: &RoutedInstance) -> bool {
 fn row(routed: &RoutedInstance) -> RoutingRow {
     let mut row = RoutingRow::from(InstanceState::from(routed));
     row.routing.port_check = PortFinding::of(&routed.node, &routed.instance);
+    row.last_resort = routed.health.is_usable() && routed.node.is_held(&routed.instance);
     row
 }
 

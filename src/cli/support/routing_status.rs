@@ -24,6 +24,21 @@ pub(in crate::cli) struct RoutingTable {
     total_weight: u64,
 }
 
+/// The instances that match, of one service or of all.
+pub(in crate::cli) async fn routing_rows(
+    client: &Client,
+    service: Option<&str>,
+    query: &Query,
+) -> Result<Vec<RoutingRow>, Error> {
+    let mut parameters = Vec::from_iter(query.tags.iter().map(|tag| ("tag", tag.clone())));
+    parameters.extend(service.map(|name| ("service", name.to_owned())));
+    parameters.extend(query.node.clone().map(|node| ("node", node)));
+    if query.passing {
+        parameters.push(("passing", "true".to_owned()));
+    }
+    Ok(client.get_with_index(&path_with("/v1/shoal/routing", parameters)).await?.0)
+}
+
 impl RoutingTable {
     /// For the instances of a service or of all, as lookups with the tags and the health of `query` rank them.
     pub(in crate::cli) async fn fetch(
@@ -31,12 +46,7 @@ impl RoutingTable {
         service: Option<&str>,
         query: &Query,
     ) -> Result<Self, Error> {
-        let of_service = service.map(|name| ("service", name.to_owned()));
-        let tags = query.tags.iter().map(|tag| ("tag", tag.clone()));
-        let passing = query.passing.then(|| ("passing", "true".to_owned()));
-        let path = path_with("/v1/shoal/routing", of_service.into_iter().chain(tags).chain(passing));
-        let (rows, _) = client.get_with_index::<Vec<RoutingRow>>(&path).await?;
-        Ok(rows.into_iter().collect())
+        Ok(routing_rows(client, service, &Query { node: None, ..query.clone() }).await?.into_iter().collect())
     }
 
     pub(in crate::cli) fn get(&self, node: &str, id: &str) -> Option<&Routing> {

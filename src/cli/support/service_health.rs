@@ -18,7 +18,16 @@ impl HealthTable {
     /// For one service or for all.
     pub(in crate::cli) async fn fetch(client: &Client, service: Option<&str>) -> Result<Self, Error> {
         let path = path_with("/v1/shoal/services", service.map(|name| ("service", name.to_owned())));
-        let (reports, _) = client.get_with_index::<Vec<HealthReport>>(&path).await?;
+        Self::read(client, &path).await
+    }
+
+    /// Omits the healthy services, unless they have a single writer or a standby.
+    pub(in crate::cli) async fn fetch_exceptions(client: &Client) -> Result<Self, Error> {
+        Self::read(client, "/v1/shoal/services?exceptions").await
+    }
+
+    async fn read(client: &Client, path: &str) -> Result<Self, Error> {
+        let (reports, _) = client.get_with_index::<Vec<HealthReport>>(path).await?;
         Ok(reports.into_iter().collect())
     }
 
