@@ -13,7 +13,7 @@ const SETTLED: Duration = Duration::from_secs(2);
 
 fn index_of(socket: &Path, name: &str) -> String {
     let answer = call(socket, &format!("GET /v1/health/service/{name} HTTP/1.1\r\nHost: x\r\n\r\n"));
-    let line = answer.lines().find_map(|line| line.strip_prefix("x-consul-index: "));
+    let line = answer.lines().find_map(|line| line.strip_prefix("X-Consul-Index: "));
     line.expect("reads have an index").trim().to_owned()
 }
 

@@ -158,7 +158,7 @@ fn full_disk_refuses_registrations_and_keeps_the_old_state() {
     let withdrawn = agent.send("PUT", "/v1/agent/service/deregister/web", "");
     let withdrawn = std::io::read_to_string(withdrawn).expect("is text").to_lowercase();
     assert!(
-        withdrawn.contains(" 200 ") && withdrawn.contains("x-shoal-warning: not saved yet"),
+        withdrawn.contains(" 200 ") && withdrawn.contains("X-Shoal-Warning: not saved yet"),
         "{withdrawn}"
     );
     assert_eq!(services(&agent), BTreeSet::from(["kept".to_owned()]));

@@ -337,7 +337,9 @@ async fn connection(
                 response.inspect(|response| share.begin(response, full.load(Ordering::Relaxed)))
             }
         });
-        let mut connection = http1::Builder::new().serve_connection(TokioIo::new(socket), service);
+        // Consul's spelling, which some of its clients compare exactly.
+        let mut connection =
+            http1::Builder::new().title_case_headers(true).serve_connection(TokioIo::new(socket), service);
         let mut timer = None;
         let mut stopping = pin!(async {
             stop.cancelled().await;
@@ -670,7 +672,7 @@ mod tests {
         for _ in 0..2 {
             write!(stream, "GET /slow HTTP/1.1\r\nhost: x\r\n\r\n").expect("writes");
             let seen = until(&mut stream, "slow");
-            assert!(seen.starts_with("HTTP/1.1 200") && seen.contains("content-length: 4"), "{seen}");
+            assert!(seen.starts_with("HTTP/1.1 200") && seen.contains("Content-Length: 4"), "{seen}");
         }
         // Pipelined requests, sent together and while another one is waiting.
         write!(stream, "GET /slow HTTP/1.1\r\nhost: x\r\n\r\nGET /quick HTTP/1.1\r\nhost: x\r\n\r\n")

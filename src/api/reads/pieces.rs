@@ -21,8 +21,8 @@ const JOINED_BYTES_MAX: usize = 32 << 10;
 pub(crate) struct JsonPiece {
     /// Each element has a comma in front.
     text: Bytes,
-    /// The part of the text for each node.
-    nodes: Vec<(Arc<Folded>, Range<usize>)>,
+    /// The part of the text for each node, and whether a [sorted](SharedBody::sorted) list has that part at its end.
+    nodes: Vec<(Arc<Folded>, Range<usize>, bool)>,
     /// Whether the caller will use any of them.
     pub(crate) is_used: bool,
     /// The last resorts among them.
@@ -39,14 +39,26 @@ impl JsonPiece {
         shape: impl Fn(&'f FoundInstance<'v>) -> T,
         pretty: bool,
     ) -> Self {
+        Self::with_rear(listed, |_| false, shape, pretty)
+    }
+
+    /// In a sorted list, the instances for which `is_rear` holds come after all others.
+    pub(crate) fn with_rear<'f, 'v: 'f, T: Serialize>(
+        listed: impl Iterator<Item = &'f FoundInstance<'v>>,
+        is_rear: impl Fn(&FoundInstance<'v>) -> bool,
+        shape: impl Fn(&'f FoundInstance<'v>) -> T,
+        pretty: bool,
+    ) -> Self {
         let (mut text, mut nodes) = (Vec::new(), Vec::new());
-        for of_node in Vec::from_iter(listed).chunk_by(|a, b| a.node.key == b.node.key) {
+        for of_node in
+            Vec::from_iter(listed).chunk_by(|a, b| a.node.key == b.node.key && is_rear(a) == is_rear(b))
+        {
             let shapes: Vec<T> = of_node.iter().copied().map(&shape).collect();
             let list = to_json(&shapes, pretty).expect("the maps of an instance have text as keys");
             let start = text.len();
             text.extend_from_slice(&list[..list.len() - list_end(pretty).len()]);
             text[start] = b',';
-            nodes.push((Arc::clone(&of_node[0].instance.node), start..text.len()));
+            nodes.push((Arc::clone(&of_node[0].instance.node), start..text.len(), is_rear(of_node[0])));
         }
         Self { text: Bytes::copy_from_slice(&text), is_used: !nodes.is_empty(), nodes, held: 0 }
     }
@@ -86,16 +98,13 @@ impl SharedBody {
     pub(crate) fn sorted(&self, kept: &KeptLookup<JsonPiece>, view: &View, near: &str, pretty: bool) -> Self {
         let mut parts = Vec::new();
         for piece in kept.pieces() {
-            parts.extend(
-                piece
-                    .nodes
-                    .iter()
-                    .filter_map(|(name, range)| Some((view.node(name)?, piece.text.slice(range.clone())))),
-            );
+            parts.extend(piece.nodes.iter().filter_map(|(name, range, is_rear)| {
+                Some((view.node(name)?, piece.text.slice(range.clone()), *is_rear))
+            }));
         }
-        view.sort_by_distance(near, &mut parts, |(node, _)| node);
-        parts.sort_by_key(|(node, _)| node.flapping);
-        let body = Self::join(parts.into_iter().map(|(_, text)| text), pretty);
+        view.sort_by_distance(near, &mut parts, |(node, ..)| node);
+        parts.sort_by_key(|(node, _, is_rear)| (*is_rear, node.flapping));
+        let body = Self::join(parts.into_iter().map(|(_, text, _)| text), pretty);
         let order = (body.buffers.as_ptr().addr(), size_of_val(&*body.buffers));
         Self { addresses: SharedBuffers(self.addresses.0.iter().copied().chain([order]).collect()), ..body }
     }

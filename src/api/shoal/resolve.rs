@@ -1,11 +1,11 @@
 //! `shoal/resolve`: the addresses that `shoal resolve` prints, for programs without a client library.
 
 use crate::api::call::Call;
-use crate::api::call::recording::NothingFound;
 use crate::api::call::reply::HandlerResult;
 use crate::api::reads::lookups;
+use crate::api::reads::pieces::JsonPiece;
 use crate::api::reads::topics::IndexScope;
-use crate::view::FoundInstance;
+use crate::view::{FoundInstance, Health};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -22,8 +22,8 @@ struct ResolvedInstance<'a> {
     status: &'static str,
 }
 
-impl<'a> From<FoundInstance<'a>> for ResolvedInstance<'a> {
-    fn from(FoundInstance { node, record, health, weight, .. }: FoundInstance<'a>) -> Self {
+impl<'a> From<&FoundInstance<'a>> for ResolvedInstance<'a> {
+    fn from(FoundInstance { node, record, health, weight, .. }: &FoundInstance<'a>) -> Self {
         let address = if record.address.is_empty() {
             node.record.addr.ip().to_string()
         } else {
@@ -39,9 +39,9 @@ impl<'a> From<FoundInstance<'a>> for ResolvedInstance<'a> {
             port: record.port,
             node: node.record.name.as_str(),
             id: record.id,
-            tags: record.tags,
-            meta: record.meta.into_iter().collect(),
-            weight,
+            tags: record.tags.clone(),
+            meta: record.meta.iter().copied().collect(),
+            weight: *weight,
             status: health.as_str(),
         }
     }
@@ -58,14 +58,14 @@ pub(crate) async fn addresses(call: &Call) -> HandlerResult {
     let view = &*read.view;
     request.scope = Some(view.scope_for(call.caller.peer.ip()));
     call.expect_answer(view, || view.read_kind(&request, |found| found.is_preferred()))?;
-    let mut is_empty = false;
-    let list = || {
-        let mut found: Vec<_> = view.lookup(&request).preferred().collect();
-        found.sort_by_key(|found| found.health);
-        is_empty = found.is_empty();
-        Vec::from_iter(found.into_iter().map(ResolvedInstance::from))
+    let format = |found: &[FoundInstance<'_>], _| {
+        let preferred = found.iter().filter(|found| found.is_preferred());
+        JsonPiece::with_rear(
+            preferred,
+            |found| found.health != Health::Passing,
+            ResolvedInstance::from,
+            read.pretty,
+        )
     };
-    let mut reply = read.share(call, list).await?;
-    NothingFound::mark(&mut reply, is_empty);
-    Ok(reply)
+    read.share_service(call, &request, format).await
 }
