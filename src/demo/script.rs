@@ -126,6 +126,9 @@ fn wanted(step: &str) -> String {
         "partition" => "partition and one to four hosts from n1 to n5, such as partition n4,n5".to_owned(),
         verb @ ("drain" | "undrain") => format!("{verb} and {hosts}, or one of {}", instances()),
         "crash" => format!("crash and one of {}", instances()),
+        "hang" | "freeze" | "kill-agent" | "start-agent" | "cut" | "slow" | "lose" => {
+            format!("a fault of the demo, because only `shoal sandbox` has this one: {EXPECTED}")
+        }
         "wait" => "wait and a duration of at most 1h, such as wait 5s".to_owned(),
         _ => format!("{EXPECTED}, separated by semicolons"),
     }

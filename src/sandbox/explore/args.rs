@@ -29,6 +29,10 @@ pub(in crate::sandbox) struct ExploreArgs {
     #[arg(long, value_name = "DURATION", default_value = "4s", value_parser = args::duration)]
     pub(super) deadline: Duration,
 
+    /// Each fault lasts at least this long
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = args::duration)]
+    pub(super) hold: Duration,
+
     /// How long the application may take to start
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = args::duration)]
     pub(super) start_timeout: Duration,

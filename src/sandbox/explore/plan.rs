@@ -49,14 +49,16 @@ impl PlannedFault {
 
     /// A client with one connection picks its server at random, so each trial aims at the busiest of the hosts that are alike.
     pub(super) fn aimed(self, application: &Application, traffic: &Traffic) -> Self {
-        let fits = |(from, to): (usize, usize)| {
-            application.kind(to) == self.target
-                && !matches!(self.kind, FaultKind::Cut(caller) if caller != application.kind(from))
+        // A worker that only fetches its jobs is nobody's server, so links count in both directions, but served ones first.
+        let ends = probed_links(application, traffic).into_iter().flat_map(|(from, to)| {
+            let frames = traffic[&(from, to)];
+            [((true, frames), (from, to)), ((false, frames), (to, from))]
+        });
+        let fits = |(other, target): (usize, usize)| {
+            application.kind(target) == self.target
+                && !matches!(self.kind, FaultKind::Cut(caller) if caller != application.kind(other))
         };
-        let busiest = probed_links(application, traffic)
-            .into_iter()
-            .filter(|link| fits(*link))
-            .max_by_key(|link| traffic[link]);
+        let busiest = ends.filter(|(_, link)| fits(*link)).max().map(|(_, link)| link);
         match (busiest, self.kind) {
             (Some((from, target)), FaultKind::Cut(_)) => Self { kind: FaultKind::Cut(from), target },
             (Some((_, target)), kind) => Self { kind, target },
@@ -65,23 +67,27 @@ impl PlannedFault {
     }
 }
 
-/// The links that the probe's requests can have taken.
+/// The links that the probe may depend on: those that connect to its host, in either direction.
 pub(super) fn probed_links(application: &Application, traffic: &Traffic) -> BTreeSet<(usize, usize)> {
     let (mut reached, mut links) = (vec![application.probe_host], BTreeSet::new());
-    while let Some(caller) = reached.pop() {
-        let calls = traffic.keys().filter(|(from, _)| *from == caller);
-        reached.extend(calls.filter(|link| links.insert(**link)).map(|(_, to)| *to));
+    while let Some(host) = reached.pop() {
+        let own = traffic.keys().filter(|(from, to)| *from == host || *to == host);
+        reached.extend(own.filter(|link| links.insert(**link)).flat_map(|(from, to)| [*from, *to]));
     }
     links
 }
 
 pub(super) fn faults(application: &Application, traffic: &Traffic) -> Vec<PlannedFault> {
     use FaultKind::{Crash, Cut, Hang, KillAgent, Lose, Partition, PowerOff, Slow, Stop};
-    let links =
-        probed_links(application, traffic).into_iter().filter(|(_, to)| !application.is_entrance(*to));
-    let links: BTreeSet<_> = links.map(|(from, to)| (application.kind(from), application.kind(to))).collect();
+    let kinds = |(from, to)| (application.kind(from), application.kind(to));
+    let links = probed_links(application, traffic).into_iter().map(kinds);
+    // A cut aims at the link's server, unless the probe cannot do without that.
+    let links: BTreeSet<_> =
+        links.map(|(from, to)| if application.is_entrance(to) { (to, from) } else { (from, to) }).collect();
+    let targets =
+        links.iter().flat_map(|(from, to)| [*from, *to]).filter(|host| !application.is_entrance(*host));
     let mut faults = Vec::new();
-    for target in links.iter().map(|(_, to)| *to).collect::<BTreeSet<_>>() {
+    for target in targets.collect::<BTreeSet<_>>() {
         let cuts =
             links.iter().filter(|(from, to)| *to == target && *from != target).map(|(from, _)| Cut(*from));
         let kinds =
@@ -126,19 +132,21 @@ mod tests {
     use super::*;
 
     fn shop() -> Application {
-        let groups =
-            "[{ names = ['web'] }, { names = ['c1', 'c2'] }, { names = ['db'] }, { names = ['backup'] }]";
+        let groups = "[{ names = ['web'] }, { names = ['c1', 'c2'] }, { names = ['db'] }, { names = ['worker'] }, { names = ['idle'] }]";
         Application::parse(&format!("probe.url = 'http://web/'\nhosts = {groups}"), "/".as_ref()).unwrap()
     }
 
     #[test]
-    fn faults_hit_only_the_hosts_and_links_that_the_probe_reaches() {
+    fn faults_hit_only_the_hosts_and_links_that_connect_to_the_probe() {
         let traffic = Traffic::from([((0, 2), 9), ((2, 3), 9), ((4, 3), 9)]);
         let labels = Vec::from_iter(faults(&shop(), &traffic).iter().map(|fault| fault.label(&shop())));
         let with = |word| Vec::from_iter(labels.iter().filter(|label| label.starts_with(word)));
-        assert_eq!(with("power-off"), ["power-off c1", "power-off db"]);
-        assert_eq!(with("cut"), ["cut web c1", "cut c1 db"]);
-        assert_eq!(with("kill-agent"), ["kill-agent c1", "kill-agent db", "kill-agent web"]);
+        assert_eq!(with("power-off"), ["power-off c1", "power-off db", "power-off worker"]);
+        assert_eq!(with("cut"), ["cut web c1", "cut c1 db", "cut worker db"]);
+        assert_eq!(
+            with("kill-agent"),
+            ["kill-agent c1", "kill-agent db", "kill-agent worker", "kill-agent web"]
+        );
     }
 
     #[test]

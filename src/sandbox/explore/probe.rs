@@ -26,7 +26,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 const EVERY: Duration = Duration::from_millis(100);
 /// If a probe is sent that much too late, the machine is overloaded, and its failures say nothing about the application.
 const LATE: Duration = Duration::from_secs(1);
-const ERROR_CHARS_MAX: usize = 80;
+const ERROR_CHARS_MAX: usize = 200;
 /// Runs the command `$0` for each number that it reads, and prints the number, the exit status and the end of the output. One such
 /// process serves all probes, because entering a host costs more than most of them.
 const COMMAND_LOOP: &str = r#"set -f; while read -r number; do

@@ -5,7 +5,7 @@ use super::file::Application;
 use super::plan::{self, FaultKind};
 use super::trial::{CalmRun, TrialResult};
 use super::verdict::{FaultOutcome, Verdict};
-use crate::console::table::TextTable;
+use crate::console::table::{TextTable, cut};
 use crate::os::shell_word;
 use crate::sandbox::timeline::TimelineEntry;
 use anyhow::Context as _;
@@ -15,6 +15,8 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use tempfile::TempDir;
+
+const ERROR_CHARS_MAX: usize = 80;
 
 #[derive(Serialize)]
 pub(super) struct FaultRow {
@@ -51,9 +53,14 @@ impl FaultRow {
     }
 
     fn cells(&self) -> [String; 6] {
-        let FaultOutcome { verdict, probes, failed, slow, worst_s, last_failure_s, error } = &self.outcome;
+        let FaultOutcome { verdict, probes, failed, slow, worst_s, last_failure_s, fault_s, error } =
+            &self.outcome;
+        let error = error.as_deref().map(|error| cut(error, ERROR_CHARS_MAX));
         let mut note = match (verdict, last_failure_s, error) {
             (Verdict::Recovers, Some(last_s), Some(error)) => format!("{error}, until {last_s:.1} s"),
+            (Verdict::Down, Some(last_s), Some(error)) if last_s - fault_s > 5.0 => {
+                format!("{error}, until {:.0} s after the repair", last_s - fault_s)
+            }
             (Verdict::Down, _, Some(error)) => format!("{error}, until the repair"),
             (Verdict::Stuck, _, Some(error)) => format!("{error}, even after the repair"),
             _ => String::new(),
@@ -101,7 +108,9 @@ impl ExploreReport {
         let links = plan::probed_links(application, &calm.traffic);
         let is_tested = |host: &usize| {
             application.is_entrance(*host)
-                || links.iter().any(|(_, to)| application.kind(*to) == application.kind(*host))
+                || links.iter().any(|(from, to)| {
+                    [from, to].iter().any(|end| application.kind(**end) == application.kind(*host))
+                })
         };
         let untested = (0..application.hosts.len()).filter(|host| !is_tested(host));
         let mut notes = calm.notes;
@@ -193,6 +202,9 @@ fn repeating_command(args: &ExploreArgs, fault: &str) -> String {
     );
     if args.profile != "lan" {
         command += &format!(" --profile {}", args.profile);
+    }
+    if args.hold.as_millis() != 5_000 {
+        command += &format!(" --hold {}ms", args.hold.as_millis());
     }
     if args.deadline.as_millis() != 4_000 {
         command += &format!(" --deadline {}ms", args.deadline.as_millis());

@@ -191,6 +191,12 @@ impl<'a> Site<'a> {
         Ok(self.fetch::<Vec<_>>("traffic").await?.into_iter().collect())
     }
 
+    /// Whether the host's agent has had a DNS query.
+    pub(super) async fn uses_dns(&self, host: usize) -> anyhow::Result<bool> {
+        let metrics = lookups::client(&self.description.hosts[host])?.metrics().await?;
+        Ok(metrics.lines().any(|line| line.starts_with("shoal_dns_requests_total") && !line.ends_with(" 0")))
+    }
+
     /// The agent on the probe's host.
     pub(super) fn client(&self) -> anyhow::Result<Client> {
         Ok(lookups::client(&self.description.hosts[self.application.probe_host])?)

@@ -7,6 +7,7 @@ use super::probe::Prober;
 use super::site::Site;
 use super::verdict::{self, FaultOutcome, PROOF, ProbeResult, Verdict, successes_in_a_row};
 use crate::client::Client;
+use crate::console::table::on_one_line;
 use crate::history::RoutingRow;
 use crate::model::{HealthReport, ServiceHealth};
 use crate::sandbox::timeline::{TimelineCopy, TimelineEntry};
@@ -19,7 +20,8 @@ use tokio::time::Instant;
 
 /// The application has started once this many probes in a row have succeeded, and the catalog has not changed meanwhile.
 const PROBES_AT_START: usize = 10;
-const FAULT_MIN: Duration = Duration::from_secs(5);
+/// HAProxy and Java keep an address for 30 s, which would hide that their resolver has gone.
+const DNS_CACHE_MAX: Duration = Duration::from_secs(35);
 /// This allows for a hung primary, whose standby takes over after about 8 s. A run of successes may finish.
 const FAULT_MAX: Duration = Duration::from_secs(12);
 /// In addition to the time that the application takes to start.
@@ -72,16 +74,19 @@ pub(super) async fn run(
 ) -> anyhow::Result<TrialResult> {
     let (mut site, prober, calm) = start(application, args).await?;
     let fault = fault.aimed(application, &calm.traffic);
+    let loses_resolver = fault.kind == FaultKind::KillAgent && site.uses_dns(fault.target).await?;
+    let shortest = if loses_resolver { args.hold.max(DNS_CACHE_MAX) } else { args.hold };
+    let longest = shortest.max(FAULT_MAX);
     let began_s = site.fetch::<TimelineCopy>("timeline").await?.now_s;
     let began = Instant::now();
     prober.take_lateness();
     cause(&site, application, fault).await?;
     // Each run waits for its pending probes, which the repair would otherwise rescue. Those can still fail.
     let mut during = Vec::new();
-    while successes_in_a_row(&during) < PROOF && began.elapsed() < FAULT_MAX {
+    while successes_in_a_row(&during) < PROOF && began.elapsed() < longest {
         let is_over = async |probes: &[ProbeResult]| match successes_in_a_row(probes) {
-            0 => began.elapsed() >= FAULT_MAX,
-            successes => successes >= PROOF && began.elapsed() >= FAULT_MIN,
+            0 => began.elapsed() >= longest,
+            successes => successes >= PROOF && began.elapsed() >= shortest,
         };
         during.extend(prober.run(began, is_over).await);
     }
@@ -176,7 +181,15 @@ async fn start<'a>(
     };
     prober.run(began, is_over).await;
     if let Err(error) = result {
-        let error = anyhow!("{error}{}", site.log_ends());
+        let excluded = catalog.iter().filter(|row| !row.routing.returned).map(|row| {
+            let why = row.reason.as_deref().or(row.routing.why.as_deref()).unwrap_or_default();
+            on_one_line(&format!("lookups exclude {} on {} ({}: {why})", row.service, row.node, row.status))
+        });
+        let error = anyhow!(
+            "{error}{}{}",
+            excluded.fold(String::new(), |text, line| text + "\n" + &line),
+            site.log_ends()
+        );
         site.close().await;
         return Err(error);
     }

@@ -47,6 +47,8 @@ pub(super) struct FaultOutcome {
     pub(super) worst_s: f64,
     /// When the last probe that failed was sent.
     pub(super) last_failure_s: Option<f64>,
+    /// How long the fault lasted.
+    pub(super) fault_s: f64,
     /// The most frequent one.
     pub(super) error: Option<String>,
 }
@@ -81,6 +83,7 @@ pub(super) fn judge(during_fault: &[ProbeResult], after_repair: &[ProbeResult]) 
         slow: all().filter(|probe| probe.error.is_none() && probe.took_s > SLOW_S).count(),
         worst_s: all().map(|probe| probe.took_s).fold(0.0, f64::max),
         last_failure_s: all().rfind(|probe| probe.error.is_some()).map(|probe| probe.sent_s),
+        fault_s: after_repair.first().or(during_fault.last()).map_or(0.0, |probe| probe.sent_s),
         error: errors.iter().max_by_key(frequency).map(|error| (*error).clone()),
     }
 }

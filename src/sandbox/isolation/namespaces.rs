@@ -7,6 +7,7 @@
 //! | `user` | a link to the user namespace, if the sandbox needed one |
 //! | `HOST.net`, `HOST.ipc` | links to that host's network and IPC namespaces |
 //! | `resolv.conf`, `nsswitch.conf`, `hosts`, `HOST.hostname` | what a host finds in `/etc` |
+//! | `HOST.shm` | its `/dev/shm`, which a killed server leaves files in |
 
 use super::address_of;
 use super::stack::NetworkStack;
@@ -73,7 +74,15 @@ impl SandboxNamespaces {
         setns(ipc, CloneFlags::CLONE_NEWIPC)?;
         unshare(CloneFlags::CLONE_NEWUTS)?;
         sethostname(host)?;
-        self.replace_resolver(Some(host))
+        self.replace_resolver(Some(host))?;
+        let shared_memory = Path::new("/dev/shm");
+        let is_in_use = self.0.starts_with(shared_memory)
+            || std::env::current_dir().is_ok_and(|here| here.starts_with(shared_memory));
+        if shared_memory.is_dir() && !is_in_use {
+            mount(Some(&self.0.join(format!("{host}.shm"))), shared_memory, UNUSED, MsFlags::MS_BIND, UNUSED)
+                .context("cannot mount over /dev/shm")?;
+        }
+        Ok(())
     }
 
     fn write_files(&self, hosts: &[&str]) -> io::Result<()> {
@@ -86,6 +95,9 @@ impl SandboxNamespaces {
         for (number, host) in hosts.iter().enumerate() {
             addresses += &format!("{} {host}\n", address_of(number));
             write(&format!("{host}.hostname"), &format!("{host}\n"))?;
+            let shared_memory = self.0.join(format!("{host}.shm"));
+            fs::create_dir(&shared_memory)?;
+            fs::set_permissions(shared_memory, Permissions::from_mode(0o1777))?;
         }
         write("hosts", &addresses)?;
         write("resolv.conf", "nameserver 127.0.0.1\n")?;

@@ -174,3 +174,4 @@ def test_postgres_recipe_runs_with_its_own_definitions(user):
     assert done.returncode == 0, done.stdout + done.stderr
     assert "a sandbox ignores these settings: bind, join, key_file" in done.stdout
     assert "pg is on no host" in done.stdout
+    assert not user._sandbox.run("find", "/dev/shm", "-user", str(user.uid))
