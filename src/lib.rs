@@ -147,8 +147,6 @@ mod pools;
 mod registrar;
 #[cfg(feature = "node")]
 mod request;
-#[cfg(feature = "agent")]
-mod responses;
 #[cfg(all(feature = "agent", target_os = "linux"))]
 #[doc(hidden)]
 pub mod sandbox;

@@ -7,7 +7,7 @@ use super::run::{EXIT_WRONG_USE, write_error};
 use super::trial;
 use crate::client::{Client, default_socket_path, default_socket_path_for};
 use crate::model::{RestartForecast, visible};
-use crate::responses::ForecastReport;
+use shoal_types::api::ForecastReport;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;

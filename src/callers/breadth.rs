@@ -3,8 +3,8 @@
 //! Monitors and many proxies do so, and their lookups say nothing about whether a service is needed. They cannot be ignored
 //! either, because a proxy may be the only user of a service.
 
-use super::report::ListedCaller;
 use crate::view::View;
+use shoal_types::api::ListedCaller;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A caller is broad with this share of the registered services, if those are at least [`SERVICES_MIN`].

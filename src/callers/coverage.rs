@@ -5,40 +5,11 @@ use crate::core::callers::{CallerCoverage, LookupInterface, MemberCallers, Surve
 use crate::model::{MemberStatus, NodeKey};
 use crate::view::View;
 use serde::{Deserialize, Serialize};
+use shoal_types::api::{CallerGap, CoverageGapReason};
 use std::collections::BTreeMap;
 
 /// Members that a note names. The gaps have all of them.
 const NAMED_MAX: usize = 12;
-
-/// Why callers may be missing.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum CoverageGapReason {
-    NotJoined,
-    NoResponse,
-    Failed,
-    NotRecording,
-    Truncated,
-    DroppedEntries,
-    ShortMemory,
-    Left,
-    Consul,
-    LinkedCluster,
-    PreparedQuery,
-    /// One that an agent of another version reports.
-    #[serde(other)]
-    Other,
-}
-
-/// A member or a cluster whose callers may be missing.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct CallerGap {
-    pub(crate) reason: CoverageGapReason,
-    /// The member, the linked cluster or the query.
-    pub(crate) name: String,
-    /// Only lookups before this time may be missing.
-    pub(crate) until_unix_ms: Option<u64>,
-}
 
 /// What a survey was about.
 #[derive(Debug, Clone, Copy)]
@@ -173,9 +144,7 @@ pub(crate) fn listed<'a>(mut names: impl Iterator<Item = &'a str>) -> String {
 fn note(gaps: &[CallerGap], now_unix_ms: u64) -> String {
     let names = listed(gaps.iter().map(|gap| gap.name.as_str()));
     let newest = gaps.iter().filter_map(|gap| gap.until_unix_ms).max().unwrap_or(0);
-    let age = crate::console::spans::short_age(std::time::Duration::from_millis(
-        now_unix_ms.saturating_sub(newest),
-    ));
+    let age = shoal_types::short_age(std::time::Duration::from_millis(now_unix_ms.saturating_sub(newest)));
     match gaps[0].reason {
         CoverageGapReason::NotJoined => {
             format!("{names} is joining, leaving or cut off from its cluster, and may not know all members")

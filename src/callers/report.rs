@@ -4,169 +4,22 @@ use super::ANY_SERVICE;
 use super::breadth::mark_broad;
 pub(crate) use super::coverage::{SurveyScope, listed};
 
-use super::coverage::{self, CallerGap, CoverageGapReason, MemberNames, UnlistedMembers};
+use super::coverage::{self, MemberNames, UnlistedMembers};
 use super::queries::{is_defined, is_query};
 use crate::core::callers::{ANY_CLUSTER, CallerRow, LookupInterface, MemberCallers, SurveyOutcome};
 use crate::model::{ALL_INSTANCES_KEY, ServiceLocality};
 use crate::view::{LookupRequest, PreferenceScope, View};
-use serde::{Deserialize, Serialize};
+use shoal_types::api::{
+    BroadlyUsedService, CallerGap, CallerReport, CoverageGapReason, DependencyEdge, DependencyGraph,
+    ListedCaller, MissingName, MissingNames, ServiceCallers, UnusedService, UnusedServices,
+    ZoneConcentration,
+};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 /// A zone counts as overloaded if it has most of the calling hosts, and its instances get this many times the mean load.
 const OVERLOAD_MIN: f64 = 1.5;
-
-/// A result, with what it may have missed.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct CallerReport<T> {
-    #[serde(flatten)]
-    pub(crate) result: T,
-    pub(crate) since_unix_ms: u64,
-    pub(crate) at_unix_ms: u64,
-    /// The live members, and those that have sent all their rows.
-    pub(crate) members_asked: usize,
-    pub(crate) members_answered: usize,
-    /// Whether there are no gaps.
-    pub(crate) complete: bool,
-    pub(crate) gaps: Vec<CallerGap>,
-    /// The gaps in words.
-    pub(crate) notes: Vec<String>,
-    /// What even a complete result cannot rule out. Only a result that finds a service without callers has one.
-    pub(crate) caveat: Option<String>,
-}
-
-/// The lookups of one service by one caller through one interface.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ListedCaller {
-    pub(crate) service: String,
-    pub(crate) cluster: Option<String>,
-    pub(crate) node: String,
-    pub(crate) zone: Option<String>,
-    pub(crate) interface: String,
-    pub(crate) address: Option<IpAddr>,
-    pub(crate) uid: Option<u32>,
-    pub(crate) user: Option<String>,
-    pub(crate) program: Option<String>,
-    pub(crate) parent: Option<String>,
-    /// The service that the caller itself provides.
-    pub(crate) caller_service: Option<String>,
-    pub(crate) count: u64,
-    pub(crate) last_unix_ms: u64,
-    pub(crate) watching: bool,
-    pub(crate) returned: bool,
-    /// See [`super::breadth`].
-    #[serde(skip)]
-    pub(super) is_broad: bool,
-}
-
-impl ListedCaller {
-    pub(super) fn asks_own_cluster(&self) -> bool {
-        self.cluster.as_deref().is_none_or(|cluster| cluster == ANY_CLUSTER)
-    }
-
-    /// The program and its user, or the address.
-    pub(crate) fn who(&self) -> String {
-        let user = self.user.clone().or_else(|| self.uid.map(|uid| format!("uid {uid}")));
-        match (self.address, user, &self.program) {
-            (Some(address), ..) => address.to_string(),
-            (None, Some(user), Some(program)) => {
-                let parent = self.parent.as_ref().map(|parent| format!(" from {parent}")).unwrap_or_default();
-                format!("{program}{parent} ({user})")
-            }
-            (None, Some(user), None) => format!("? ({user})"),
-            (None, None, _) if self.interface == "alias" => "an alias check".to_owned(),
-            (None, None, _) => "?".to_owned(),
-        }
-    }
-
-    fn who_and_where(&self) -> String {
-        format!("{} on {}", self.caller_service.clone().unwrap_or_else(|| self.who()), self.node)
-    }
-}
-
-/// The callers of one service, newest first.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ServiceCallers {
-    pub(crate) service: String,
-    pub(crate) registered: bool,
-    pub(crate) callers: Vec<ListedCaller>,
-    pub(crate) concentration: Option<ZoneConcentration>,
-}
-
-/// A zone that has far more of a service's callers than of its instances.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ZoneConcentration {
-    pub(crate) zone: String,
-    pub(crate) calling_hosts: usize,
-    pub(crate) calling_hosts_in_zone: usize,
-    pub(crate) instances: usize,
-    pub(crate) instances_in_zone: usize,
-    pub(crate) text: String,
-}
-
-/// The registered services that nobody has looked up, by name.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct UnusedServices {
-    pub(crate) unused: Vec<UnusedService>,
-    #[serde(default)]
-    pub(crate) used_only_by: Vec<BroadlyUsedService>,
-}
-
-/// A service that only [broad](super::breadth) callers have looked up.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct BroadlyUsedService {
-    #[serde(flatten)]
-    pub(crate) service: UnusedService,
-    pub(crate) callers: BTreeSet<String>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct UnusedService {
-    pub(crate) service: String,
-    pub(crate) instances: usize,
-    pub(crate) nodes: Vec<String>,
-}
-
-/// The callers whose last lookup returned nothing, the most insistent first.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct MissingNames {
-    pub(crate) missing: Vec<MissingName>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct MissingName {
-    #[serde(flatten)]
-    pub(crate) caller: ListedCaller,
-    /// Whether the service has instances now. `None` for another cluster.
-    pub(crate) registered: Option<bool>,
-    /// The command adds this, because it takes long with many names.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) did_you_mean: Option<String>,
-}
-
-/// Who depends on what.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct DependencyGraph {
-    pub(crate) edges: Vec<DependencyEdge>,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct DependencyEdge {
-    /// A service, or the host of callers whose service is unknown.
-    pub(crate) from: String,
-    pub(crate) from_host: bool,
-    pub(crate) service: String,
-    pub(crate) cluster: Option<String>,
-    pub(crate) hosts: usize,
-    pub(crate) interfaces: BTreeSet<String>,
-    pub(crate) count: u64,
-    pub(crate) last_unix_ms: u64,
-    /// Whether the last lookup of any of these callers returned an instance.
-    pub(crate) returned: bool,
-    /// Whether these callers look up nearly every service.
-    pub(crate) broad: bool,
-}
 
 /// A finished survey, and the view that it is read with.
 pub(crate) struct FinishedSurvey<'a> {

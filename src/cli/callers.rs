@@ -4,18 +4,19 @@ use super::Exit;
 use super::history::{past_ms, path_with};
 use super::support::args::Common;
 use super::support::service_name;
-use crate::callers::report::{
-    BroadlyUsedService, CallerReport, ListedCaller, MissingName, MissingNames, ServiceCallers, UnusedService,
-    UnusedServices, listed,
-};
+use crate::callers::report::listed;
 use crate::callers::{REMEMBERED_FOR, query_row_name};
 use crate::client::Client;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use crate::console::spans::short_age;
 use crate::console::suggest::nearest;
 use crate::history::when::{self, When};
 use serde::de::DeserializeOwned;
+use shoal_types::api::{
+    BroadlyUsedService, CallerReport, ListedCaller, MissingName, MissingNames, ServiceCallers, UnusedService,
+    UnusedServices,
+};
+use shoal_types::short_age;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -13,16 +13,15 @@ use crate::console::output::Output;
 use crate::console::table::on_one_line;
 use crate::doctor::connections;
 use crate::doctor::finding::{DoctorFinding, DoctorReport, Severity};
-use crate::doctor::judge::{
-    self, ConsulServerFacts, Facts, PoolFacts, RefusalFacts, SocketPermissions, XdsFacts,
-};
-use crate::doctor::key_census::KeyCensus;
+use crate::doctor::judge::{self, Facts, PoolFacts, SocketPermissions, XdsFacts};
+use crate::doctor::keys::{key_census, key_report};
 use crate::doctor::loopback;
 use crate::doctor::offline;
 use crate::doctor::resolver::ResolverFacts;
 use crate::model::{Examination, RestartForecast};
 use crate::screen::wrap_options;
 use serde_json::{Value, json};
+use shoal_types::api::{DoctorResponse, MemberReport};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -69,30 +68,6 @@ pub struct Doctor {
     common: Common,
 }
 
-#[derive(serde::Deserialize)]
-struct ReceivedDiagnostic {
-    #[serde(flatten)]
-    examination: Examination,
-    #[serde(default)]
-    certificate_defects: Vec<String>,
-    #[serde(default)]
-    consul_servers: Vec<ConsulServerFacts>,
-    restart: Option<RestartForecast>,
-    #[serde(default)]
-    refusals: Vec<RefusalFacts>,
-    #[serde(default)]
-    restricts_changes: bool,
-    #[serde(default)]
-    warnings: Vec<String>,
-}
-
-#[derive(serde::Deserialize)]
-struct MemberGeneration {
-    name: String,
-    #[serde(default)]
-    generation: u64,
-}
-
 pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.reader(output)?;
     // A suspended agent never answers, hence the time limit.
@@ -110,7 +85,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
     let query: String = url::form_urlencoded::Serializer::new(String::new())
         .extend_pairs(args.node.iter().map(|node| ("node", node)))
         .finish();
-    let ReceivedDiagnostic {
+    let DoctorResponse {
         examination,
         certificate_defects,
         consul_servers,
@@ -125,11 +100,11 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         }
         Err(error) => return Err(error.into()),
     };
-    let (generations, _) = client.get_with_index::<Vec<MemberGeneration>>("/v1/shoal/members").await?;
+    let (generations, _) = client.get_with_index::<Vec<MemberReport>>("/v1/shoal/members").await?;
     let status = status_report(&client).await?;
     // The agent does not send the keys over TCP or to users without administrator rights. The other facts
     // do not depend on them.
-    let census = KeyCensus::fetch(&client).await.unwrap_or_default();
+    let census = key_census(&client).await.unwrap_or_default();
     let metrics = client.metrics().await.unwrap_or_default();
     let mut resolver = None;
     if args.node.is_none() && matches!(client.address(), Address::Unix(_)) && !status.catching_up {
@@ -152,7 +127,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         members: client.members().await?,
         locked_out: census.failed_without(|id| census.accepts(id)).into_iter().map(str::to_owned).collect(),
         keys: census.keys,
-        restart,
+        restart: Some(restart),
         refusals,
         restricts_changes,
         warnings,
@@ -161,7 +136,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         rejected: super::protect::rejected(&client).await?,
         drains: super::maintenance::remote_drain::fetch(&client).await?,
         // If the agent refuses one of these, the other findings are still worth printing.
-        key_report: crate::doctor::key_report::KeyReport::fetch(&client).await.unwrap_or_default(),
+        key_report: key_report(&client).await.unwrap_or_default(),
         links: client.links().await.unwrap_or_default(),
         xds: XdsFacts::of(&metrics),
         templates_failing: judge::metric(&metrics, "shoal_templates_failing"),

@@ -7,9 +7,10 @@ use crate::client::Client;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::suggest::did_you_mean;
+use crate::history::EventName;
 use crate::history::when::{self, When};
-use crate::history::{EventName, HistoryEntry};
 use jiff::Zoned;
+use shoal_types::api::HistoryEntry;
 use std::collections::BTreeSet;
 
 /// Characters of a check's output or of a reason in the table. JSON has all of it.

@@ -7,8 +7,9 @@ use crate::callers::report::listed;
 use crate::client::{Client, Error, Key};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use crate::doctor::key_census::KeyCensus;
+use crate::doctor::keys::key_census;
 use crate::model::{KEY_WANT, KeyId, KeyMaterial, read_text};
+use shoal_types::api::KeyCensus;
 use std::fs::{File, Metadata, Permissions};
 use std::io::{self, ErrorKind, IsTerminal, Read, Write as _};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -187,7 +188,7 @@ pub(super) async fn keyring(args: Keyring, output: &mut Output<'_>) -> Result<Ex
                 (Some(text), None) => return Err(invalid_key_argument(text, "install")),
             };
             let id = client.install_key(&key).await?;
-            warn_of_absent_members(&KeyCensus::fetch(&client).await?, Some(&id.to_string()), output);
+            warn_of_absent_members(&key_census(&client).await?, Some(&id.to_string()), output);
             print_warning(&client, output);
             output.done(format_args!("installed key {id}; the change is being sent to the other agents"))?;
             Ok(Exit::Done)
@@ -196,7 +197,7 @@ pub(super) async fn keyring(args: Keyring, output: &mut Output<'_>) -> Result<Ex
             let client = common.client(output)?;
             let id = id_of(key.as_deref(), key_file.as_deref(), "use", output)?;
             explain_refusal(client.use_key(id, force).await)?;
-            warn_of_absent_members(&KeyCensus::fetch(&client).await?, Some(&id.to_string()), output);
+            warn_of_absent_members(&key_census(&client).await?, Some(&id.to_string()), output);
             print_warning(&client, output);
             output.done(format_args!(
                 "key {id} is now primary; the change is being sent to the other agents"
@@ -206,7 +207,7 @@ pub(super) async fn keyring(args: Keyring, output: &mut Output<'_>) -> Result<Ex
         KeyringSubcommand::Remove { key, key_file, force, common } => {
             let client = common.client(output)?;
             let id = id_of(key.as_deref(), key_file.as_deref(), "remove", output)?;
-            warn_of_lockout(&KeyCensus::fetch(&client).await?, &id.to_string(), output);
+            warn_of_lockout(&key_census(&client).await?, &id.to_string(), output);
             // That response describes the keys before the removal.
             client.take_warning();
             explain_refusal(client.remove_key(id, force).await)?;
@@ -226,7 +227,7 @@ struct KeyRow<'a> {
 }
 
 async fn list(client: &Client, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let census = KeyCensus::fetch(client).await?;
+    let census = key_census(client).await?;
     let failed = census.failed.len();
     let rows = census.keys.iter().map(|live| KeyRow {
         live,

@@ -10,8 +10,8 @@ use crate::console::output::Output;
 use crate::console::spans::short_millis;
 use crate::console::suggest::did_you_mean;
 use crate::model::MemberStatus;
-use crate::responses::ForecastReport;
 use serde::Serialize;
+use shoal_types::api::ForecastReport;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Flags of `shoal members`.

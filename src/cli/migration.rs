@@ -5,7 +5,8 @@ use super::support::args::Common;
 use super::support::status_age::unix_ms;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use crate::doctor::key_report::{KeyReport, MigratingMember};
+use crate::doctor::keys::key_report;
+use shoal_types::api::MigratingMember;
 
 /// Flags of `shoal migration`.
 #[derive(Debug, clap::Args)]
@@ -27,7 +28,7 @@ pub struct Migration {
 }
 
 pub(super) async fn migration(args: Migration, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let report = KeyReport::fetch(&args.common.reader(output)?).await?;
+    let report = key_report(&args.common.reader(output)?).await?;
     for warning in &report.warnings {
         output.note(format_args!("{}; {}", warning.seen, warning.remedy));
     }

@@ -8,7 +8,7 @@ use crate::console::output::Output;
 use crate::console::table::on_one_line;
 use crate::doctor::connections::reaches_nobody;
 use crate::model::protection::{Protection, ServiceKey};
-use crate::responses::{ProtectReport, ProtectedRow};
+use shoal_types::api::{ProtectReport, ProtectedRow};
 use std::path::{Path, PathBuf};
 
 /// Hidden instances that another command names.

@@ -11,9 +11,9 @@ use crate::callers::ANY_CLUSTER;
 use crate::client::{Check, Endpoint, Health, Instance, LookupPurpose, Query, RankedInstance};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use crate::history::explain_exclusion;
 use crate::model::{CheckStatus, visible_line};
 use serde::Serialize;
+use shoal_types::api::explain_exclusion;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of unhealthy instances that are explained one by one.

@@ -12,9 +12,9 @@ use crate::client::{Client, Endpoint, Health, Instance, Query};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::history::when::When;
-use crate::history::{Routing, RoutingRow};
 use crate::model::{CheckStatus, ServiceHealth};
 use serde::Serialize;
+use shoal_types::api::{Routing, RoutingRow};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Flags that select instances.

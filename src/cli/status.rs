@@ -8,11 +8,11 @@ use super::support::status_age::unix_ms;
 use crate::client::{Check, Client, Error, Health, Query};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use crate::console::spans::short_age;
 use crate::console::table::on_one_line;
 use crate::model::{CatalogState, HealthReport, MemberStatus, ServiceHealth};
-use crate::responses::{AgentSelf, StatusReport};
 use serde::Serialize;
+use shoal_types::api::{AgentSelf, StatusReport};
+use shoal_types::short_age;
 use std::time::Duration;
 
 /// Largest number of names on a line.

@@ -1,5 +1,6 @@
 //! What commands and daemons share to speak with their user: output, failures, exit codes and signals.
 
+pub(crate) mod drains;
 pub(crate) mod failure;
 pub(crate) mod output;
 pub(crate) mod signals;

@@ -3,17 +3,6 @@
 use crate::client::format_duration;
 use std::time::Duration;
 
-/// Formats an age in whole units: `0s`, `59s`, `3m`, `5h`, `12d`.
-pub(crate) fn short_age(age: Duration) -> String {
-    let seconds = age.as_secs();
-    match seconds {
-        0..60 => format!("{seconds}s"),
-        60..3_600 => format!("{}m", seconds / 60),
-        3_600..86_400 => format!("{}h", seconds / 3_600),
-        _ => format!("{}d", seconds / 86_400),
-    }
-}
-
 /// Formats milliseconds as a duration with three significant digits.
 pub(crate) fn short_millis(millis: f64) -> String {
     let micros = Duration::from_secs_f64((millis / 1_000.0).clamp(0.0, 86_400.0)).as_micros();

@@ -4,7 +4,7 @@ use super::board::DemoEvent;
 use super::shop::{DemoHost, DemoInstance, SERVICES};
 use crate::client::{Change, ChangeKind, Client, Health, Instance, Query, WatchEvent};
 use crate::model::MemberStatus;
-use crate::responses::{ChangeEvent, MemberReport, SnapshotEvent, read_or_default};
+use shoal_types::api::{ChangeEvent, MemberReport, SnapshotEvent, read_or_default};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::mpsc;

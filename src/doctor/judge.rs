@@ -39,10 +39,9 @@ mod xds;
 use super::finding::DoctorReport;
 use crate::client::{Key, Member};
 use crate::model::{ClusterLink, Examination, HealthReport, MemberStatus, RestartForecast};
-pub(crate) use consul::ConsulServerFacts;
 pub(crate) use local::judge_this_host;
 pub(crate) use pools::PoolFacts;
-pub(crate) use refusals::RefusalFacts;
+use shoal_types::api::{KeyReport, RefusalEntry, ServerDiagnosis};
 use std::collections::BTreeMap;
 pub(crate) use xds::XdsFacts;
 
@@ -77,19 +76,19 @@ pub(crate) struct Facts {
     pub(crate) templates_failing: usize,
     pub(crate) services: Vec<HealthReport>,
     /// The migration, and the agent's own warnings about its keys.
-    pub(crate) key_report: crate::doctor::key_report::KeyReport,
+    pub(crate) key_report: KeyReport,
     /// Links with other clusters.
     pub(crate) links: Vec<ClusterLink>,
     /// Why peers refuse certificates of the agent. Each begins with the setting.
     pub(crate) certificate_defects: Vec<String>,
     /// The servers in the setting `consul`.
-    pub(crate) consul_servers: Vec<ConsulServerFacts>,
+    pub(crate) consul_servers: Vec<ServerDiagnosis>,
     /// The newest first. Empty if the user may not list callers.
-    pub(crate) refusals: Vec<RefusalFacts>,
+    pub(crate) refusals: Vec<RefusalEntry>,
     pub(crate) pools: Vec<PoolFacts>,
     /// What the rules for protected services hide, or would hide.
-    pub(crate) rejected: Vec<crate::responses::ProtectedRow>,
-    pub(crate) drains: Vec<crate::responses::DrainReport>,
+    pub(crate) rejected: Vec<shoal_types::api::ProtectedRow>,
+    pub(crate) drains: Vec<shoal_types::api::DrainReport>,
     /// Whether the access rules keep an arbitrary user from changing anything.
     pub(crate) restricts_changes: bool,
     /// Clients of xDS.

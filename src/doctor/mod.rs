@@ -4,8 +4,7 @@
 pub(crate) mod connections;
 pub(crate) mod finding;
 pub(crate) mod judge;
-pub(crate) mod key_census;
-pub(crate) mod key_report;
+pub(crate) mod keys;
 pub(crate) mod loopback;
 mod names;
 pub(crate) mod offline;

@@ -3,7 +3,7 @@
 //! A foreign name comes first, because one such lookup can move a resolver away from the agent for good.
 
 use crate::model::fault_in_dns;
-use crate::responses::ShownSettings;
+use shoal_types::api::ShownSettings;
 use std::net::ToSocketAddrs;
 use std::path::Path;
 use std::time::Duration;

@@ -3,11 +3,12 @@
 //! The words say what this agent observed, and never what it assumed in order to route. For example, it cannot tell a dead
 //! host from a partition, so a member "was marked failed".
 
-use super::state::{explain_exclusion, explain_health};
+use super::state::explain_health;
 use crate::client::Endpoint;
 use crate::model::{Health, MemberStatus, ServiceHealth, without_passwords};
 use crate::view::{Change, ChangeKind, Check, EventName, Instance, MemberView, Node, View};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use shoal_types::api::{HistoryEntry, explain_exclusion, instance_name};
 use std::time::Duration;
 
 const LAST_RESORT: &str = "last-resort";
@@ -351,15 +352,6 @@ impl HistoryEvent {
     }
 }
 
-/// The service, and the ID unless that says the same.
-pub(crate) fn instance_name(service: &str, id: &str) -> String {
-    if id.is_empty() || id.eq_ignore_ascii_case(service) {
-        service.to_owned()
-    } else {
-        format!("{service}/{id}")
-    }
-}
-
 /// A duration with the precision that a reader needs: `850ms`, `42s`, `1h5m`.
 pub(super) fn length_text(ms: u64) -> String {
     let unit = match ms {
@@ -368,31 +360,6 @@ pub(super) fn length_text(ms: u64) -> String {
         _ => 60_000,
     };
     crate::client::format_duration(Duration::from_millis(ms / unit * unit))
-}
-
-/// An event, or several that are folded into one line, as the API and `shoal history` write it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct HistoryEntry {
-    pub(crate) at: String,
-    pub(crate) at_unix_ms: u64,
-    pub(crate) event: String,
-    pub(crate) subject: String,
-    pub(crate) text: String,
-    pub(crate) node: Option<String>,
-    pub(crate) service: Option<String>,
-    pub(crate) id: Option<String>,
-    pub(crate) check: Option<String>,
-    pub(crate) status: Option<String>,
-    pub(crate) previous: Option<String>,
-    pub(crate) address: Option<String>,
-    pub(crate) reason: Option<String>,
-    pub(crate) detail: Option<String>,
-    pub(crate) by: Option<String>,
-    pub(crate) late: bool,
-    pub(crate) until_unix_ms: Option<u64>,
-    /// The number of events that it stands for.
-    pub(crate) count: usize,
 }
 
 impl From<HistoryEvent> for HistoryEntry {

@@ -1,7 +1,8 @@
 //! Folds events into lines that a person can read: first whatever flaps, then whatever happens to many at once.
 
-use super::event::{HistoryEntry, HistoryEvent, length_text};
+use super::event::{HistoryEvent, length_text};
 use crate::view::EventName;
+use shoal_types::api::HistoryEntry;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Something flaps if it falls this often, with at most `FLAP_PAUSE_MS` between two of its events.

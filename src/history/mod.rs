@@ -35,10 +35,10 @@ pub(crate) mod when;
 
 pub(crate) use crate::view::EventName;
 pub(crate) use authors::{ChangeAuthor, ChangeTarget, PendingChange};
-pub(crate) use event::{HistoryEntry, HistoryEvent, instance_name};
+pub(crate) use event::HistoryEvent;
 pub(crate) use fold::fold_events;
 pub(crate) use query::{EventFilter, NotCovered};
-pub(crate) use state::{InstanceState, PastInstances, PortFinding, Routing, RoutingRow, explain_exclusion};
+pub(crate) use state::{InstanceState, port_finding, routing_of};
 
 use crate::edge::task::TaskThread;
 use crate::node::ViewObserver;

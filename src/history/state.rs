@@ -1,10 +1,11 @@
 //! The state of an instance with its routing, as the history stores it and as all views show it.
 
-use super::event::{HistoryEntry, HistoryEvent};
+use super::event::HistoryEvent;
 use crate::client::Endpoint;
 use crate::model::{Health, PortTrouble, ServiceHealth, ServiceLocality, shorten_output, without_passwords};
 use crate::view::{Check, EventName, Instance, Node, RoutedInstance};
 use serde::{Deserialize, Serialize};
+use shoal_types::api::{HistoryEntry, PortFinding, Routing, RoutingRow, explain_exclusion};
 
 /// Bytes of a check's output in the state of an instance. The event of the check has more.
 const DETAIL_BYTES_MAX: usize = 600;
@@ -101,141 +102,35 @@ pub(super) fn explain_health(check: &Check) -> String {
     }
 }
 
-/// Completes "it is not returned, because".
-pub(crate) fn explain_exclusion(reason: &str) -> &str {
-    match reason {
-        "critical" => "it is critical",
-        "warning" => "it has a warning, and the lookup asks for passing instances",
-        "maintenance" => "it is in maintenance",
-        "standby" => "it is a standby, and an instance with a lower priority number is usable",
-        "silent" => "its node is silent",
-        "flapping" => "its node is flapping",
-        "unchecked" => "its agent is down, so nothing checks its health",
-        "loopback" => "its address is on loopback, so only its own host can reach it",
-        "zone" => "lookups from this host prefer another zone",
-        "unhealthy" => "it is not usable",
-        "overflow" => {
-            "this zone has too few passing instances for all its hosts, so this host is sent elsewhere"
-        }
-        other => other,
+pub(crate) fn port_finding(node: &Node, instance: &Instance) -> Option<PortFinding> {
+    match node.port_trouble(instance) {
+        Some(PortTrouble::Mute) => Some(PortFinding::Mute),
+        Some(PortTrouble::Hung) => Some(PortFinding::Hung),
+        Some(PortTrouble::Closed) => Some(PortFinding::Closed),
+        Some(PortTrouble::Abandoned) => Some(PortFinding::Abandoned),
+        None => (!node.substitute(instance)?.is_held).then_some(PortFinding::Open),
     }
 }
 
-/// Whether callers on the agent's host get an instance, and what that depends on.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Routing {
-    pub(crate) returned: bool,
-    /// One word for why it is not returned.
-    pub(crate) left_out: Option<String>,
-    /// The same for people.
-    pub(crate) why: Option<String>,
-    pub(crate) region: Option<String>,
-    pub(crate) zone: Option<String>,
-    pub(crate) priority: u16,
-    /// What the last port check found. The history does not record it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) port_check: Option<PortFinding>,
+pub(crate) fn routing_of(node: &Node, instance: &Instance, exclusion: Option<&str>) -> Routing {
+    let locality = ServiceLocality::of_instance(&instance.record, &node.record);
+    routing_from(exclusion, locality, instance.record.priority())
 }
 
-/// The result of an instance's last port check.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum PortFinding {
-    Open,
-    Mute,
-    Hung,
-    Closed,
-    Abandoned,
-    /// A later version has more words.
-    #[serde(other)]
-    Unknown,
-}
-
-impl PortFinding {
-    pub(crate) fn of(node: &Node, instance: &Instance) -> Option<Self> {
-        match node.port_trouble(instance) {
-            Some(PortTrouble::Mute) => Some(Self::Mute),
-            Some(PortTrouble::Hung) => Some(Self::Hung),
-            Some(PortTrouble::Closed) => Some(Self::Closed),
-            Some(PortTrouble::Abandoned) => Some(Self::Abandoned),
-            None => (!node.substitute(instance)?.is_held).then_some(Self::Open),
-        }
+fn routing_from(
+    exclusion: Option<&str>,
+    ServiceLocality { region, zone }: ServiceLocality,
+    priority: u16,
+) -> Routing {
+    Routing {
+        port_check: None,
+        returned: exclusion.is_none(),
+        left_out: exclusion.map(str::to_owned),
+        why: exclusion.map(|reason| explain_exclusion(reason).to_owned()),
+        region: (!region.is_empty()).then_some(region),
+        zone: (!zone.is_empty()).then_some(zone),
+        priority,
     }
-
-    /// `None` for an open port, which the output of `serfHealth` describes.
-    pub(crate) const fn problem(self) -> Option<&'static str> {
-        match self {
-            Self::Mute => Some("port check: connected, but the server has not responded yet"),
-            Self::Hung => Some("port check: connected, but the server hangs"),
-            Self::Closed => Some("port check: closed or unreachable"),
-            Self::Abandoned => Some("port check: failed, and not repeated until the agent returns"),
-            Self::Open | Self::Unknown => None,
-        }
-    }
-}
-
-impl Routing {
-    pub(crate) fn new(node: &Node, instance: &Instance, exclusion: Option<&str>) -> Self {
-        let locality = ServiceLocality::of_instance(&instance.record, &node.record);
-        Self::of_parts(exclusion, locality, instance.record.priority())
-    }
-
-    fn of_parts(
-        exclusion: Option<&str>,
-        ServiceLocality { region, zone }: ServiceLocality,
-        priority: u16,
-    ) -> Self {
-        Self {
-            port_check: None,
-            returned: exclusion.is_none(),
-            left_out: exclusion.map(str::to_owned),
-            why: exclusion.map(|reason| explain_exclusion(reason).to_owned()),
-            region: (!region.is_empty()).then_some(region),
-            zone: (!zone.is_empty()).then_some(zone),
-            priority,
-        }
-    }
-
-    /// The zone, or else the region.
-    pub(crate) fn place(&self) -> Option<&str> {
-        self.zone.as_deref().or(self.region.as_deref())
-    }
-
-    /// Such as `not returned: its node is silent (zone b, priority 1)`.
-    pub(crate) fn summary(&self) -> String {
-        let verdict =
-            self.why.as_ref().map_or_else(|| "returned".to_owned(), |why| format!("not returned: {why}"));
-        let place = self
-            .zone
-            .iter()
-            .map(|zone| format!("zone {zone}"))
-            .chain(self.region.iter().map(|it| format!("region {it}")));
-        let facts: Vec<String> =
-            place.chain((self.priority > 0).then(|| format!("priority {}", self.priority))).collect();
-        if facts.is_empty() { verdict } else { format!("{verdict} ({})", facts.join(", ")) }
-    }
-}
-
-/// An instance in `/v1/shoal/routing`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct RoutingRow {
-    pub(crate) node: String,
-    pub(crate) id: String,
-    pub(crate) service: String,
-    pub(crate) address: String,
-    pub(crate) port: u16,
-    pub(crate) tags: Vec<String>,
-    pub(crate) weight: u16,
-    pub(crate) status: String,
-    /// Why it is not passing, or why it is in use without its agent.
-    pub(crate) reason: Option<String>,
-    /// The history does not record it.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) last_resort: bool,
-    #[serde(flatten)]
-    pub(crate) routing: Routing,
 }
 
 impl From<InstanceState> for RoutingRow {
@@ -243,29 +138,8 @@ impl From<InstanceState> for RoutingRow {
         let InstanceState { service, node, id, address, port, tags, status, weight, region, zone, .. } =
             state;
         let exclusion = Some(state.exclusion.as_str()).filter(|reason| !reason.is_empty());
-        let routing = Routing::of_parts(exclusion, ServiceLocality { region, zone }, state.priority);
+        let routing = routing_from(exclusion, ServiceLocality { region, zone }, state.priority);
         let reason = Some(without_passwords(&state.detail).into_owned()).filter(|detail| !detail.is_empty());
         Self { node, id, service, address, port, tags, weight, status, reason, last_resort: false, routing }
     }
-}
-
-/// The response of `/v1/shoal/history/instances`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct PastInstances {
-    pub(crate) at_unix_ms: u64,
-    /// `None` if the history does not cover that time.
-    pub(crate) instances: Option<Vec<RoutingRow>>,
-    /// Absent if the service did not exist, or if a version before 0.4.0 has recorded that time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) health: Option<ServiceHealth>,
-    /// Absent unless the service had that option.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) single_writer: bool,
-    /// Why it does not: `too-old`, `gap`, `damaged` or `too-large`.
-    pub(crate) not_covered: Option<String>,
-    /// For `too-old`.
-    pub(crate) begins_unix_ms: Option<u64>,
-    /// The gap at that time. An agent that was only cut off still has instances.
-    pub(crate) gap: Option<HistoryEntry>,
 }

@@ -5,9 +5,9 @@
 
 use crate::client::Client;
 use crate::console::table::on_one_line;
-use crate::history::RoutingRow;
 use crate::view::ViewReader;
 use serde::{Deserialize, Serialize};
+use shoal_types::api::RoutingRow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

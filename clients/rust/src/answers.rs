@@ -2,6 +2,8 @@
 //! null list, map or string counts as empty, as in Consul's own clients.
 
 use serde::{Deserialize, Serialize};
+pub use shoal_types::api::{Key, Trouble};
+use shoal_types::api::{MemberReport, RttReport};
 use shoal_types::{Check, CheckStatus, Health, MemberStatus, null_as_default};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -133,35 +135,9 @@ impl Instance {
     }
 }
 
-/// A key of the cluster, identified by its id. The API never returns the key itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Key {
-    /// Eight hex digits.
-    pub id: String,
-    /// Whether the answering agent encrypts with it.
-    pub primary: bool,
-    /// Number of live members that have it.
-    pub have: usize,
-    /// Number of live members that encrypt with it.
-    #[serde(rename = "use")]
-    pub used: usize,
-    /// Number of all live members.
-    #[serde(default)]
-    pub alive: usize,
-    /// Names of some live members that do not have it.
-    #[serde(default)]
-    pub missing: Vec<String>,
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct KeyringAnswer {
-    pub(super) alive: usize,
-    pub(super) keys: Vec<Key>,
-}
-
 /// One node in the agent's member table.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(from = "MemberAnswer")]
+#[serde(try_from = "MemberReport")]
 pub struct Member {
     /// Name.
     pub name: String,
@@ -192,66 +168,24 @@ impl Member {
     }
 }
 
-#[derive(Deserialize)]
-struct MemberAnswer {
-    name: String,
-    #[serde(default, deserialize_with = "null_as_default")]
-    address: String,
-    status: StatusWord,
-    #[serde(default, deserialize_with = "null_as_default")]
-    tags: BTreeMap<String, String>,
-    rtt_ms: Option<f64>,
-    #[serde(default, deserialize_with = "null_as_default")]
-    id: String,
-    #[serde(default, deserialize_with = "null_as_default")]
-    version: String,
-    #[serde(default, deserialize_with = "null_as_default")]
-    flapping: bool,
-    #[serde(default, deserialize_with = "null_as_default")]
-    restarting: bool,
-    since_unix_ms: Option<u64>,
-}
+impl TryFrom<MemberReport> for Member {
+    type Error = String;
 
-#[derive(Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum StatusWord {
-    Alive,
-    Suspect,
-    Failed,
-    Left,
-}
-
-impl From<MemberAnswer> for Member {
-    fn from(answer: MemberAnswer) -> Self {
-        let status = match answer.status {
-            StatusWord::Alive => MemberStatus::Alive,
-            StatusWord::Suspect => MemberStatus::Suspect,
-            StatusWord::Failed => MemberStatus::Failed,
-            StatusWord::Left => MemberStatus::Left,
+    fn try_from(answer: MemberReport) -> Result<Self, String> {
+        let known = [MemberStatus::Alive, MemberStatus::Suspect, MemberStatus::Failed, MemberStatus::Left];
+        let Some(status) = known.into_iter().find(|status| status.as_str() == answer.status) else {
+            return Err(format!("status {:?}: expected alive, suspect, failed or left", answer.status));
         };
         let rtt = answer.rtt_ms.and_then(|ms| Duration::try_from_secs_f64(ms / 1_000.0).ok());
-        let MemberAnswer { name, address, tags, id, version, flapping, restarting, since_unix_ms, .. } =
+        let MemberReport { name, address, tags, id, version, flapping, restarting, since_unix_ms, .. } =
             answer;
-        Self { name, address, status, tags, rtt, id, version, flapping, restarting, since_unix_ms }
+        Ok(Self { name, address, status, tags, rtt, id, version, flapping, restarting, since_unix_ms })
     }
-}
-
-/// A check that does not pass (`/v1/shoal/troubles`).
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub struct Trouble {
-    /// The node it runs on.
-    pub node: String,
-    /// Unique on its node.
-    pub id: String,
-    /// Its current status.
-    pub status: CheckStatus,
-    /// When the agent learned this status, in milliseconds since 1970.
-    pub since_unix_ms: u64,
 }
 
 /// The round-trip time between two nodes (`/v1/shoal/rtt`).
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(from = "RttAnswer")]
+#[serde(from = "RttReport")]
 pub struct Rtt {
     /// One node.
     pub a: String,
@@ -264,19 +198,10 @@ pub struct Rtt {
     pub measured: bool,
 }
 
-#[derive(Deserialize)]
-struct RttAnswer {
-    a: String,
-    b: String,
-    rtt_ms: Option<f64>,
-    #[serde(default, deserialize_with = "null_as_default")]
-    source: String,
-}
-
-impl From<RttAnswer> for Rtt {
-    fn from(answer: RttAnswer) -> Self {
+impl From<RttReport> for Rtt {
+    fn from(answer: RttReport) -> Self {
         let rtt = answer.rtt_ms.and_then(|ms| Duration::try_from_secs_f64(ms / 1_000.0).ok());
-        Self { a: answer.a, b: answer.b, rtt, measured: answer.source == "measured" }
+        Self { a: answer.a, b: answer.b, rtt, measured: answer.source.as_deref() == Some("measured") }
     }
 }
 

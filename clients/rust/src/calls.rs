@@ -1,4 +1,4 @@
-use super::answers::{Instance, Key, KeyringAnswer, Member, Rtt, ServiceInstance, Status, Trouble};
+use super::answers::{Instance, Key, Member, Rtt, ServiceInstance, Status, Trouble};
 use super::resolve::RankedInstance;
 use super::transport::{AgentConnection, ClientRequest};
 use super::trust::Trust;
@@ -9,6 +9,7 @@ use http::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use shoal_types::api::KeyCensus;
 use shoal_types::{LOOPBACK_CHECK, STANDBY_CHECK};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -446,9 +447,7 @@ impl Client {
 
     /// The keys of this agent, primary key first.
     pub async fn keyring(&self) -> Result<Vec<Key>, Error> {
-        let answer: KeyringAnswer = self.get("/v1/shoal/keyring").await?;
-        let alive = answer.alive;
-        Ok(answer.keys.into_iter().map(|key| Key { alive, ..key }).collect())
+        Ok(self.get::<KeyCensus>("/v1/shoal/keyring").await?.with_totals().keys)
     }
 
     // ---- the agent itself

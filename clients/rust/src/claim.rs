@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+pub use shoal_types::api::{ClaimStanding, HeldId, ListedHolder};
 use std::convert::Infallible;
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -62,46 +63,13 @@ pub enum ListenerOwner {
     Stranger,
 }
 
-/// The agent's response to a claim.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ClaimStanding {
-    /// Kept whole, because later agents may add to it.
-    receipt: Value,
-    role: String,
-    #[serde(rename = "TTLSeconds")]
-    ttl_seconds: f64,
-    /// The address at which the holder has to serve; empty for the node's address.
-    pub address: String,
-    /// The port at which it has to serve; 0 for none.
-    pub port: u16,
-    /// Whether another holder's server listens at that port.
-    pub port_taken: bool,
-    maintenance: Option<String>,
-}
-
-impl ClaimStanding {
-    fn id(&self) -> &str {
-        self.receipt["ID"].as_str().unwrap_or_default()
-    }
-
-    /// Whether the instance shows another holder.
-    pub fn is_in_reserve(&self) -> bool {
-        self.role == "reserve"
-    }
-
-    fn is_dismissed(&self) -> bool {
-        self.role == "dismissed"
-    }
-
-    /// Why lookups exclude the instance, whatever the holder does.
-    fn obstacle(&self) -> Option<HeartbeatChange<'_>> {
-        match (self.role.as_str(), self.receipt["Dismissed"].as_str()) {
-            (_, Some("critical-too-long")) => Some(HeartbeatChange::CriticalTooLong(self.id())),
-            ("dismissed", _) => Some(HeartbeatChange::Deregistered(self.id())),
-            ("undefined", _) => Some(HeartbeatChange::Undefined(self.id())),
-            _ => Some(HeartbeatChange::InMaintenance(self.id(), self.maintenance.as_deref()?)),
-        }
+/// Why lookups exclude the instance, whatever the holder does.
+fn obstacle(standing: &ClaimStanding) -> Option<HeartbeatChange<'_>> {
+    match (standing.role.as_str(), standing.receipt["Dismissed"].as_str()) {
+        (_, Some("critical-too-long")) => Some(HeartbeatChange::CriticalTooLong(standing.id())),
+        ("dismissed", _) => Some(HeartbeatChange::Deregistered(standing.id())),
+        ("undefined", _) => Some(HeartbeatChange::Undefined(standing.id())),
+        _ => Some(HeartbeatChange::InMaintenance(standing.id(), standing.maintenance.as_deref()?)),
     }
 }
 
@@ -282,7 +250,7 @@ impl Claimant {
         let mut lacks_route = false;
         loop {
             let standing = self.standing();
-            let found = standing.as_ref().and_then(ClaimStanding::obstacle);
+            let found = standing.as_ref().and_then(obstacle);
             let text = found.as_ref().map(ToString::to_string);
             if std::mem::replace(&mut obstacle, text) != obstacle {
                 found.into_iter().for_each(&mut report);
@@ -335,34 +303,6 @@ impl Claimant {
         let path = format!("{}?reason={}", self.path, super::calls::encode(reason));
         self.exchange(Method::DELETE, &path, Bytes::new()).await.map(drop)
     }
-}
-
-/// An instance id with holders or with an operator's order.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct HeldId {
-    /// The id.
-    #[serde(rename = "ID")]
-    pub id: String,
-    /// The reason of the operator's maintenance.
-    pub maintenance: Option<String>,
-    /// Its holders.
-    pub holders: Vec<ListedHolder>,
-}
-
-/// One of the holders of a [`HeldId`].
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListedHolder {
-    /// Its process id; 0 if that is unknown.
-    #[serde(rename = "PID")]
-    pub pid: i64,
-    /// The port of its server.
-    pub port: u16,
-    /// `current` if the instance shows this holder.
-    pub role: String,
-    /// Whether something else listened at its port before it started.
-    pub port_foreign: bool,
 }
 
 impl Client {

@@ -91,6 +91,17 @@ fn decimal(value: u128, unit: u128) -> String {
     format!("{}.{}", value / unit, fraction.trim_end_matches('0'))
 }
 
+/// Formats an age in whole units: `0s`, `59s`, `3m`, `5h`, `12d`.
+pub fn short_age(age: Duration) -> String {
+    let seconds = age.as_secs();
+    match seconds {
+        0..60 => format!("{seconds}s"),
+        60..3_600 => format!("{}m", seconds / 60),
+        3_600..86_400 => format!("{}h", seconds / 3_600),
+        _ => format!("{}d", seconds / 86_400),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

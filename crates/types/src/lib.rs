@@ -2,6 +2,8 @@
 //!
 //! Programs use them through the packages `shoal` and `shoal-client`, which export them.
 
+#[doc(hidden)]
+pub mod api;
 mod check;
 mod check_status;
 #[cfg(feature = "admin")]
@@ -30,7 +32,7 @@ pub use diagnostics::{
     DiskFacts, Examination, JoinFacts, LinkFacts, LostAddress, ProcessFacts, RecordFacts, SocketFacts,
     StrangerFacts, TripFacts,
 };
-pub use duration::{DURATION_WANTED, format_duration, parse_duration, parse_signed_nanos};
+pub use duration::{DURATION_WANTED, format_duration, parse_duration, parse_signed_nanos, short_age};
 pub use health::{Health, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 #[cfg(feature = "admin")]
 pub use key::{KEY_BYTES, KEY_WANT, KeyId, KeyMaterial};

@@ -4,7 +4,7 @@
 //! its routes. Equal refusals share an entry. A full record drops an entry of its most frequent kind and caller, so that a
 //! scanner cannot push out the one rejected registration.
 
-use serde::Serialize;
+use shoal_types::api::{RefusalEntry, RefusalKind, RefusalSource};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -25,45 +25,6 @@ pub(crate) struct RefusalNote {
     pub(crate) reason: String,
     /// Whether a 404 means that the agent lacks the feature.
     pub(crate) is_unsupported: bool,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum RefusalKind {
-    /// By access control.
-    Denied,
-    Unsupported,
-    Invalid,
-    /// By a limit on shared resources.
-    Limited,
-    /// A registration that the agent could not carry out.
-    Failed,
-}
-
-/// What equal refusals have in common.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct RefusalSource {
-    pub(crate) kind: RefusalKind,
-    pub(crate) caller: String,
-    pub(crate) method: String,
-    /// The path in the table of routes. An id may be a secret.
-    pub(crate) endpoint: &'static str,
-    /// Empty if the request names none.
-    pub(crate) service: String,
-    pub(crate) status: u16,
-}
-
-#[derive(Debug, Clone, Serialize)]
-pub(crate) struct RefusalEntry {
-    #[serde(flatten)]
-    source: RefusalSource,
-    /// The reason for the latest one.
-    reason: String,
-    count: u64,
-    first_unix_ms: u64,
-    last_unix_ms: u64,
-    /// Whether this is a registration, and a later one of the same service has succeeded.
-    registered_since: bool,
 }
 
 /// The entries, the one with the oldest last refusal first.
@@ -109,7 +70,7 @@ impl RefusalRecord {
     /// Marks the refused registrations of `service` as settled. They stay listed, because a denial may matter for security.
     pub(crate) fn note_registered(&self, service: &str) {
         for entry in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
-            entry.registered_since |= REGISTRATIONS.contains(&entry.source.endpoint)
+            entry.registered_since |= REGISTRATIONS.contains(&entry.source.endpoint.as_str())
                 && entry.source.service.eq_ignore_ascii_case(&one_line(service, NAME_CHARS_MAX));
         }
     }
@@ -146,7 +107,14 @@ mod tests {
 
     fn source(kind: RefusalKind, caller: &str, service: &str) -> RefusalSource {
         let (caller, service) = (caller.to_owned(), service.to_owned());
-        RefusalSource { kind, caller, method: "PUT".to_owned(), endpoint: "/", service, status: 400 }
+        RefusalSource {
+            kind,
+            caller,
+            method: "PUT".to_owned(),
+            endpoint: "/".to_owned(),
+            service,
+            status: 400,
+        }
     }
 
     #[test]

@@ -6,10 +6,11 @@
 use crate::api::App;
 use crate::definition::options::check_options;
 use crate::definition::warnings::short_interval;
+use crate::model::is_loopback;
 use crate::model::{CheckStatus, EntryKey, MemberStatus, ServiceDefinition, ServiceRecord, fault_in_dns};
-use crate::responses::loopback_warning;
 use crate::view::View;
 use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
 
 /// Members that a warning names.
 const NAMED_MAX: usize = 8;
@@ -135,5 +136,20 @@ fn unproven_writer(
          too, lookups return neither: give a standby a check that starts as critical",
         other.record.id(),
         node.record.name
+    ))
+}
+
+/// The warning for an instance at a loopback address, if its `node` has another kind of address.
+fn loopback_warning(address: &str, port: u16, node: IpAddr) -> Option<String> {
+    if !is_loopback(address) || node.is_loopback() {
+        return None;
+    }
+    let endpoint = match address.parse() {
+        Ok(ip) => SocketAddr::new(ip, port).to_string(),
+        Err(_) => format!("{address}:{port}"),
+    };
+    Some(format!(
+        "only this host receives {endpoint}, because it is a loopback address: without an address (--address), all hosts receive \
+         this node's address, {node}"
     ))
 }

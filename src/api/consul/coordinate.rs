@@ -84,24 +84,16 @@ pub(crate) fn update() -> HandlerResult {
     Err(Failure::new(StatusCode::NOT_IMPLEMENTED, text))
 }
 
-#[derive(Serialize)]
-struct Distance<'a> {
-    a: &'a str,
-    b: &'a str,
-    rtt_ms: Option<f64>,
-    source: Option<&'static str>,
-}
-
 /// The round-trip time between the nodes `a` and `b`. Each defaults to this agent's node.
 pub(crate) fn rtt(call: &Call) -> HandlerResult {
     let view = call.app.view.load();
     let (a, b) = (find_member(&view, call.query.get("a"))?, find_member(&view, call.query.get("b"))?);
     let rtt = view.rtt_between(&a, &b);
-    let answer = Distance {
-        a: a.record.name.as_str(),
-        b: b.record.name.as_str(),
+    let answer = shoal_types::api::RttReport {
+        a: a.record.name.to_string(),
+        b: b.record.name.to_string(),
         rtt_ms: rtt.map(|rtt| rtt.time().as_secs_f64() * 1_000.0),
-        source: rtt.map(crate::model::Rtt::source),
+        source: rtt.map(|rtt| rtt.source().to_owned()),
     };
     json(&answer, call.pretty())
 }

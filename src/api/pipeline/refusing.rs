@@ -8,12 +8,13 @@ use crate::api::access::policy::Permission;
 use crate::api::access::tokens::Requester;
 use crate::api::call::query::{QueryString, decode};
 use crate::api::call::recording::PURPOSE_HEADER;
-use crate::api::call::refusals::{RefusalKind, RefusalNote, RefusalSource};
+use crate::api::call::refusals::RefusalNote;
 use crate::api::call::reply::HttpReply;
 use crate::api::call::unread::UnreadBody;
 use http::header::USER_AGENT;
 use http::request::Parts;
 use http::{Method, StatusCode};
+use shoal_types::api::{RefusalKind, RefusalSource};
 
 /// The beginning of a user agent names the program.
 const USER_AGENT_BYTES_MAX: usize = 60;
@@ -83,7 +84,7 @@ impl RequestSummary {
             kind,
             caller: self.caller_name(),
             method: self.method.to_string(),
-            endpoint,
+            endpoint: endpoint.to_owned(),
             service: service.unwrap_or_default(),
             status: status.as_u16(),
         };

@@ -52,57 +52,6 @@ struct ClaimBody {
     receipt: Option<HolderReceipt>,
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ClaimResponseJson<'a> {
-    receipt: &'a HolderReceipt,
-    role: HolderRole,
-    #[serde(rename = "TTLSeconds")]
-    ttl_seconds: f64,
-    address: &'a str,
-    port: u16,
-    port_taken: bool,
-    maintenance: Option<&'a str>,
-}
-
-impl<'a> From<&'a ClaimResponse> for ClaimResponseJson<'a> {
-    fn from(claim_response: &'a ClaimResponse) -> Self {
-        Self {
-            receipt: &claim_response.receipt,
-            role: claim_response.role,
-            ttl_seconds: claim_response.ttl.as_secs_f64(),
-            address: &claim_response.address,
-            port: claim_response.port,
-            port_taken: claim_response.is_port_taken,
-            maintenance: claim_response.maintenance.as_deref(),
-        }
-    }
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct FactsJson<'a> {
-    #[serde(rename = "ID")]
-    id: &'a str,
-    name: &'a str,
-    defined: bool,
-    maintenance: Option<&'a str>,
-    holders: Vec<HolderJson<'a>>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct HolderJson<'a> {
-    address: &'a str,
-    port: u16,
-    phase: HolderPhase,
-    role: HolderRole,
-    live: bool,
-    port_foreign: bool,
-    #[serde(rename = "PID")]
-    pid: u32,
-}
-
 impl Call {
     /// Sends a holder's command to the agent's loop, and waits for the reply.
     async fn ask_for_holder(&self, command: HolderCommand) -> Result<HolderResponse, Failure> {
@@ -178,7 +127,7 @@ async fn claim(mut call: Call) -> HandlerResult {
     if is_new {
         warnings.extend(unchecked_port(number, call.app.view.load().local()));
     }
-    let reply = json(&ClaimResponseJson::from(&claim_response), call.pretty())?;
+    let reply = json(&standing(&claim_response), call.pretty())?;
     warnings.extend(response.unsaved.as_deref().map(not_saved));
     Ok(with_warning(reply, warnings))
 }
@@ -322,26 +271,38 @@ pub(crate) fn list(call: &Call) -> HandlerResult {
     json(&all, call.pretty())
 }
 
-fn shape<'a>(id: &'a InstanceId, facts: &'a InstanceFacts) -> FactsJson<'a> {
+fn standing(response: &ClaimResponse) -> ClaimStanding<&HolderReceipt> {
+    ClaimStanding {
+        receipt: &response.receipt,
+        role: response.role.as_str().to_owned(),
+        ttl_seconds: response.ttl.as_secs_f64(),
+        address: response.address.clone(),
+        port: response.port,
+        port_taken: response.is_port_taken,
+        maintenance: response.maintenance.clone(),
+    }
+}
+
+fn shape(id: &InstanceId, facts: &InstanceFacts) -> HeldId {
     let mut holders: Vec<&Holder> = facts.holders.iter().collect();
     holders.sort_by_key(|holder| holder.order);
     let holders = holders.into_iter().map(|holder| {
         let (address, port) = facts.place_of(holder);
-        HolderJson {
-            address,
+        ListedHolder {
+            address: address.to_owned(),
             port,
-            phase: holder.phase,
-            role: facts.role_of(holder),
+            phase: holder.phase.as_str().to_owned(),
+            role: facts.role_of(holder).as_str().to_owned(),
             live: holder.is_live(),
             port_foreign: holder.traits.has_foreign_port,
-            pid: holder.traits.pid,
+            pid: holder.traits.pid.into(),
         }
     });
-    FactsJson {
-        id: id.as_str(),
-        name: facts.last.name.as_str(),
+    HeldId {
+        id: id.to_string(),
+        name: facts.last.name.to_string(),
         defined: facts.definition.is_some(),
-        maintenance: facts.maintenance.as_deref(),
+        maintenance: facts.maintenance.clone(),
         holders: holders.collect(),
     }
 }

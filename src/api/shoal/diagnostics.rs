@@ -5,30 +5,17 @@ use crate::api::access::Caller;
 use crate::api::access::policy::Permission;
 use crate::api::call::Call;
 use crate::api::call::exchange::refused;
-use crate::api::call::refusals::RefusalEntry;
 use crate::api::call::reply::{Failure, HandlerResult, json};
-use crate::api::consul::forward::ServerDiagnosis;
 use crate::edge::task;
 use crate::model::EntryKey;
-use crate::model::{Examination, RestartForecast};
+use crate::model::RestartForecast;
 use crate::request::Request;
 use futures_util::future::BoxFuture;
+use shoal_types::api::{DoctorResponse, ForecastReport, RefusalEntry};
 use std::sync::Arc;
 
 /// Compares the running agent with its files.
 pub(crate) type ForecastRestart = Arc<dyn Fn() -> BoxFuture<'static, RestartForecast> + Send + Sync>;
-
-#[derive(serde::Serialize)]
-struct WholeDiagnostic<'a> {
-    #[serde(flatten)]
-    examination: &'a Examination,
-    certificate_defects: Vec<String>,
-    consul_servers: Vec<ServerDiagnosis>,
-    restart: RestartForecast,
-    refusals: Vec<RefusalEntry>,
-    restricts_changes: bool,
-    warnings: Vec<String>,
-}
 
 /// Tests the path to the member in the parameter `node`, or to a sample of members.
 pub(crate) async fn collect(call: Call) -> HandlerResult {
@@ -55,11 +42,8 @@ pub(crate) async fn collect(call: Call) -> HandlerResult {
         forecast
     };
     if call.query.has("restart-only") {
-        let (version, sources) = (&call.app.info.agent_version, &call.app.reloaded.sources);
-        return json(
-            &serde_json::json!({ "restart": restart.await, "version": version, "sources": sources }),
-            false,
-        );
+        let (version, sources) = (call.app.info.agent_version.clone(), call.app.reloaded.sources.to_vec());
+        return json(&serde_json::json!(ForecastReport { restart: restart.await, sources, version }), false);
     }
     let (found, consul_servers, restart) =
         tokio::join!(call.ask(|reply| Request::Examine(nodes, reply)), consul_servers, restart);
@@ -72,8 +56,8 @@ pub(crate) async fn collect(call: Call) -> HandlerResult {
     warnings.retain(|warning| !certificates.first_defects.contains(warning));
     let refusals = if call.may(Permission::Callers) { current_refusals(&call.app) } else { Vec::new() };
     json(
-        &WholeDiagnostic {
-            examination: &found,
+        &DoctorResponse {
+            examination: found,
             certificate_defects,
             consul_servers,
             restart,

@@ -4,8 +4,9 @@ use crate::api::call::Call;
 use crate::api::call::reply::{Failure, HandlerResult, to_json, with_json};
 use crate::edge::task;
 use crate::history::when::{self, WHEN_WANT, When};
-use crate::history::{EventFilter, EventName, History, HistoryEntry, NotCovered, PastInstances, fold_events};
+use crate::history::{EventFilter, EventName, History, NotCovered, fold_events};
 use http::StatusCode;
+use shoal_types::api::{HistoryEntry, PastInstances};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 

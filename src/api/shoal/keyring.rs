@@ -11,10 +11,10 @@ use crate::model::{
     KEY_WANT, KeyId, KeyMaterial, KeyringCommand, KeyringError, MemberStatus, MigrationNotice,
 };
 use crate::request::{Request, RequestError};
-use crate::responses::EncryptionSummary;
 use crate::view::View;
 use http::StatusCode;
 use serde_json::{Value, json as object};
+use shoal_types::api::{EncryptionSummary, FailedKeyHolder, Key, KeyCensus};
 
 /// Maximum number of member names in an answer.
 const NAMES_MAX: usize = 20;
@@ -40,32 +40,26 @@ pub(crate) fn list(call: &Call) -> HandlerResult {
         .filter(|m| m.member.status.is_live())
         .map(|m| (m.record.name.as_str(), m.record.keys().unwrap_or_default()))
         .collect();
-    let keys: Vec<Value> = own
+    let keys = own
         .iter()
         .map(|id| {
             let have = live.iter().filter(|(_, keys)| keys.contains(id)).count();
             let used = live.iter().filter(|(_, keys)| keys.first() == Some(id)).count();
             let lack = live.iter().filter(|(_, keys)| !keys.contains(id));
-            let missing: Vec<&str> = lack.map(|(name, _)| *name).take(NAMES_MAX).collect();
-            object!({
-                "id": id.to_string(),
-                "primary": own.first() == Some(id),
-                "have": have,
-                "use": used,
-                "missing": missing,
-            })
+            let missing = lack.map(|(name, _)| (*name).to_owned()).take(NAMES_MAX).collect();
+            Key { id: id.to_string(), primary: own.first() == Some(id), have, used, alive: 0, missing }
         })
         .collect();
     let failed = view.members().filter(|m| m.member.status == MemberStatus::Failed).map(|m| {
         let keys: Vec<String> = m.record.keys().iter().flatten().map(ToString::to_string).collect();
-        object!({ "node": m.record.name.as_str(), "keys": keys })
+        FailedKeyHolder { node: m.record.name.to_string(), keys }
     });
-    let census = object!({
-        "sealed": !own.is_empty(),
-        "alive": live.len(),
-        "keys": keys,
-        "failed": failed.collect::<Vec<_>>(),
-        "may_miss_members": !view.is_agent_ready(),
+    let census = object!(KeyCensus {
+        sealed: !own.is_empty(),
+        alive: live.len(),
+        keys,
+        failed: failed.collect(),
+        may_miss_members: !view.is_agent_ready()
     });
     Ok(with_warning(json(&census, call.pretty())?, call.app.keyring_warnings()))
 }

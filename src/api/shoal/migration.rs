@@ -8,7 +8,7 @@ use crate::api::call::Call;
 use crate::api::call::reply::{HandlerResult, json};
 use crate::model::{KeyId, MIGRATION_CUT_OFF_MS, MemberStatus, MigrationNotice, NodeRecord};
 use crate::view::{KeyStatus, KeyWarning, View};
-use serde_json::{Value, json as object};
+use shoal_types::api::{KeyReport, MigratingMember, MigrationProgress, ReportedWarning};
 
 /// What members look like once they have changed.
 struct MigrationGoal {
@@ -57,12 +57,18 @@ pub(crate) fn report(call: &Call) -> HandlerResult {
     let unix_ms = u64::try_from(crate::edge::unix_time().as_millis()).unwrap_or(u64::MAX);
     let migration =
         MigrationGoal::find(&view, status, unix_ms).map(|goal| progress(&view, &goal, status, unix_ms));
-    let shape = |KeyWarning { name, seen, remedy }: &KeyWarning| object!({ "name": name, "seen": seen, "remedy": remedy });
-    let warnings: Vec<Value> = status.warnings.iter().map(shape).collect();
-    json(&object!({ "migration": migration, "warnings": warnings }), call.pretty())
+    let shape = |KeyWarning { name, seen, remedy }: &KeyWarning| ReportedWarning {
+        name: (*name).to_owned(),
+        seen: seen.clone(),
+        remedy: remedy.clone(),
+    };
+    json(
+        &serde_json::json!(KeyReport { migration, warnings: status.warnings.iter().map(shape).collect() }),
+        call.pretty(),
+    )
 }
 
-fn progress(view: &View, goal: &MigrationGoal, status: &KeyStatus, unix_ms: u64) -> Value {
+fn progress(view: &View, goal: &MigrationGoal, status: &KeyStatus, unix_ms: u64) -> MigrationProgress {
     let is_open = status.is_migration_open || !goal.is_own;
     let members = view.members().filter(|it| it.member.status != MemberStatus::Left).map(|it| {
         // Once this agent accepts only the new name, every live member must be using it.
@@ -72,12 +78,12 @@ fn progress(view: &View, goal: &MigrationGoal, status: &KeyStatus, unix_ms: u64)
             it.member.status.is_live()
         };
         let has_new_name = is_heard || (!goal.is_own && goal.notice.cluster == view.datacenter());
-        object!({
-            "node": it.record.name.as_str(),
-            "status": it.member.status.as_str(),
-            "has_changed": goal.is_reached_by(&it.record, has_new_name),
-            "until_unix_ms": MigrationNotice::of(&it.record).map(|notice| notice.until_unix_ms),
-        })
+        MigratingMember {
+            node: it.record.name.to_string(),
+            status: it.member.status.as_str().to_owned(),
+            has_changed: goal.is_reached_by(&it.record, has_new_name),
+            until_unix_ms: MigrationNotice::of(&it.record).map(|notice| notice.until_unix_ms),
+        }
     });
     // An agent that restarts after hosts were cut off knows only their addresses. Until then it reaches every live host,
     // and a stale join address must not keep the migration from finishing. But if it reaches nobody, it is cut off itself.
@@ -88,15 +94,18 @@ fn progress(view: &View, goal: &MigrationGoal, status: &KeyStatus, unix_ms: u64)
         .unreached
         .iter()
         .filter(|addr| is_cut_off && view.members().all(|it| it.member.addr != **addr));
-    let unreached = unreached.map(
-        |addr| object!({ "node": addr, "status": "unreached", "has_changed": false, "until_unix_ms": null }),
-    );
-    object!({
-        "cluster": goal.notice.changes_name.then_some(&goal.notice.cluster),
-        "changes_keys": goal.notice.changes_keys,
-        "key": goal.keys.first().filter(|_| goal.notice.changes_keys).map(ToString::to_string),
-        "until_unix_ms": goal.notice.until_unix_ms,
-        "is_open": is_open,
-        "members": members.chain(unreached).collect::<Vec<_>>(),
-    })
+    let unreached = unreached.map(|addr| MigratingMember {
+        node: addr.to_string(),
+        status: "unreached".to_owned(),
+        has_changed: false,
+        until_unix_ms: None,
+    });
+    MigrationProgress {
+        cluster: goal.notice.changes_name.then(|| goal.notice.cluster.clone()),
+        changes_keys: goal.notice.changes_keys,
+        key: goal.keys.first().filter(|_| goal.notice.changes_keys).map(ToString::to_string),
+        until_unix_ms: goal.notice.until_unix_ms,
+        is_open,
+        members: members.chain(unreached).collect(),
+    }
 }

@@ -5,8 +5,8 @@ use crate::api::call::exchange::refused;
 use crate::api::call::reply::{HandlerResult, json};
 use crate::model::{EntryKey, NodeKey, NodeRecord};
 use crate::request::Request;
-use crate::responses::{ProtectReport, ProtectedRow};
 use crate::view::{Exposition, ProtectedEntry, ProtectionFault, View};
+use shoal_types::api::{ProtectReport, ProtectedRow};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 

@@ -2,10 +2,11 @@
 
 use crate::api::call::Call;
 use crate::api::call::reply::{HandlerResult, json};
-use crate::history::{InstanceState, PortFinding, Routing, RoutingRow};
+use crate::history::{InstanceState, port_finding, routing_of};
 use crate::view::{
     Folded, Health, Instance, LookupRequest, Node, RoutedInstance, View, fold, pair_instances,
 };
+use shoal_types::api::{Routing, RoutingRow};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ fn is_exception(routed: &RoutedInstance) -> bool {
 
 fn row(routed: &RoutedInstance) -> RoutingRow {
     let mut row = RoutingRow::from(InstanceState::from(routed));
-    row.routing.port_check = PortFinding::of(&routed.node, &routed.instance);
+    row.routing.port_check = port_finding(&routed.node, &routed.instance);
     row.last_resort = routed.health.is_usable() && routed.node.is_held(&routed.instance);
     row
 }
@@ -71,7 +72,7 @@ impl RoutingCache {
             Some(exclusion) if exclusion.is_some() == health.is_usable() => *exclusion,
             _ => (!health.is_usable()).then(|| health.as_str()),
         };
-        Routing::new(node, instance, exclusion)
+        routing_of(node, instance, exclusion)
     }
 }
 

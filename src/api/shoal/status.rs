@@ -7,12 +7,12 @@ use crate::api::call::reply::done;
 use crate::api::call::reply::{HandlerResult, json};
 use crate::model::{CatalogState, CheckStatus};
 use crate::request::Request;
-use crate::responses::{
-    AgentVersions, CatalogTotals, ConvergenceSummary, LocalTotals, MemberReport, MemberTotals, StatusReport,
-    ViewSummary,
-};
 use crate::view::{Check, MemberCounts, MemberView, Node, View};
 use serde_json::{Value, json as object};
+use shoal_types::api::{
+    AgentVersions, CatalogTotals, ConvergenceSummary, LocalTotals, MemberReport, MemberTotals, StatusReport,
+    Trouble, ViewSummary,
+};
 use std::sync::Arc;
 
 /// An agent that has heard from nobody for this long may have missed a switchover, so it presumes no writer.
@@ -128,11 +128,11 @@ pub(crate) fn troubles(call: &Call) -> HandlerResult {
     });
     let bad = of_nodes.chain(of_instances).filter(|(_, c)| c.record.status() != CheckStatus::Passing);
     let shape = |(node, check): (&Arc<Node>, &Check)| {
-        object!({
-            "node": node.record.name.as_str(),
-            "id": check.record.id(),
-            "status": check.record.status().as_str(),
-            "since_unix_ms": view.trouble_since(node, check),
+        object!(Trouble {
+            node: node.record.name.to_string(),
+            id: check.record.id().to_owned(),
+            status: check.record.status(),
+            since_unix_ms: view.trouble_since(node, check)
         })
     };
     json(&bad.map(shape).collect::<Vec<_>>(), call.pretty())

@@ -30,9 +30,8 @@ use crate::api::reads::shapes::{AgentService, HealthCheck};
 use crate::api::reads::topics::{IndexScope, TopicSubscription};
 use crate::callers::WatchRecord;
 use crate::edge::task;
-use crate::history::{HistoryEvent, Routing, RoutingRow};
+use crate::history::HistoryEvent;
 use crate::model::ServiceLocality;
-use crate::responses::{ChangeEvent, CheckReport, InstanceReport, RoutingEvent};
 use crate::view::{
     Change, ChangeKind, Check, Folded, Health, Instance, LookupRequest, Node, ReadKind, View, fold,
 };
@@ -42,6 +41,7 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use futures_util::FutureExt as _;
 use futures_util::{StreamExt as _, stream};
 use serde_json::{Value, json as object};
+use shoal_types::api::{ChangeEvent, CheckReport, InstanceReport, Routing, RoutingEvent, RoutingRow};
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -6,14 +6,15 @@ use super::Exit;
 use super::register::{print_warning, unknown_instance};
 use super::support::args::Common;
 use crate::client::{Check, Client};
+use crate::console::drains::drain_origin;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::table::on_one_line;
 use crate::model::remote_drains::CHECK_NAME;
 use crate::model::{NODE_MAINTENANCE, NodeName, SERVICE_MAINTENANCE_PREFIX};
 use crate::os::shell_word;
-use crate::responses::DrainReport;
 use serde::Serialize;
+use shoal_types::api::DrainReport;
 use std::collections::BTreeMap;
 
 /// A longer reason may not fit into the URL of the request, where each byte can take three.
@@ -150,7 +151,7 @@ async fn list(args: &Maintenance, client: &Client, output: &mut Output<'_>) -> R
     };
     output.list(&rows, &["IN MAINTENANCE", "REASON"], cells, &empty)?;
     for drain in elsewhere {
-        output.note(on_one_line(&format!("{} has a {}", drain.subject(), drain.origin())));
+        output.note(on_one_line(&format!("{} has a {}", drain.subject(), drain_origin(&drain))));
     }
     Ok(Exit::Done)
 }
@@ -225,7 +226,7 @@ struct RemoteColumns {
 
 impl MaintenanceRow {
     fn remote(drain: DrainReport) -> Self {
-        let cells = vec![drain.subject(), drain.origin()];
+        let cells = vec![drain.subject(), drain_origin(&drain)];
         let DrainReport { node, service, reason, by, since_unix_ms, .. } = drain;
         Self { id: service, reason, remote: Some(RemoteColumns { node, by, since_unix_ms, cells }) }
     }

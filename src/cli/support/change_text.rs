@@ -2,9 +2,9 @@
 
 use crate::cli::support::check_output;
 use crate::console::table::on_one_line;
-use crate::history::{EventName, RoutingRow, instance_name};
+use crate::history::EventName;
 use crate::model::CheckStatus;
-use crate::responses::{ChangeEvent, InstanceReport, RoutingEvent};
+use shoal_types::api::{ChangeEvent, InstanceReport, RoutingEvent, RoutingRow, instance_name};
 
 /// Whether another change says the same: a change of the member, or of the instance that a check came with.
 pub(in crate::cli) fn is_redundant(change: &ChangeEvent) -> bool {

@@ -8,9 +8,9 @@ use crate::client::{Client, Endpoint, Error, Query};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::history::when::{self, When};
-use crate::history::{PastInstances, Routing, RoutingRow};
 use crate::model::{Health, ServiceHealth};
 use jiff::Zoned;
+use shoal_types::api::{PastInstances, Routing, RoutingRow};
 use std::collections::BTreeMap;
 
 /// Characters for the reason of an instance.

@@ -4,9 +4,9 @@ use crate::cli::history::path_with;
 use crate::cli::support::status_age::unix_ms;
 use crate::client::{Client, Error};
 use crate::console::output::Output;
-use crate::console::spans::short_age;
 use crate::model::{CrashReport, HealthReport, ServiceHealth};
 use crate::os::shell_word;
+use shoal_types::short_age;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Prints how long something has had its status.
 
 use crate::client::Client;
-use crate::console::spans::short_age;
+use shoal_types::short_age;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 

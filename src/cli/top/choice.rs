@@ -4,9 +4,9 @@ use super::super::checks::title;
 use super::super::support::check_output;
 use super::model::{Model, Tab, TopAction};
 use crate::client::{Check, Health};
-use crate::console::spans::short_age;
 use crate::console::table::on_one_line;
 use crate::model::CheckStatus;
+use shoal_types::short_age;
 use std::time::Duration;
 
 /// Maximum length of a search, in characters.

@@ -8,7 +8,6 @@ use super::super::checks::title;
 use super::super::support::check_output;
 use super::model::{Model, Tab};
 use crate::client::{Check, Member};
-use crate::console::spans::short_age;
 use crate::console::spans::short_millis;
 use crate::console::table::on_one_line;
 use crate::model::{CheckStatus, MemberStatus, ServiceHealth, visible};
@@ -18,6 +17,7 @@ use ratatui::layout::{Constraint, Rect};
 use ratatui::style::{Modifier, Style};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Cell, Paragraph, Row, Table, Wrap};
+use shoal_types::short_age;
 use std::time::Duration;
 
 /// Terminals narrower than this show fewer columns.

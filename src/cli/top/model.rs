@@ -9,7 +9,7 @@ use super::feed::Polled;
 use crate::client::{ChangeKind, Check, Health, Member, Snapshot, WatchEvent};
 use crate::console::table::on_one_line;
 use crate::model::{CheckStatus, MemberStatus, ServiceHealth};
-use crate::responses::{StatusReport, read_or_default};
+use shoal_types::api::{StatusReport, read_or_default};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -299,8 +299,9 @@ impl Model {
                         }
                     }
                 }
-                if !is_redundant(&read_or_default(&change.raw)) {
-                    let (text, status) = describe(&read_or_default(&change.raw));
+                let event = read_or_default(&change.raw);
+                if !is_redundant(&event) {
+                    let (text, status) = describe(&event);
                     self.push_event(text, status);
                 }
                 true

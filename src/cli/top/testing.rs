@@ -4,8 +4,8 @@ use super::super::support::status_age::Troubles;
 use super::feed::Polled;
 use super::model::Model;
 use crate::client::{WatchEvent, WatchedInstance};
-use crate::history::RoutingRow;
 use serde_json::{Value, json};
+use shoal_types::api::RoutingRow;
 use std::time::Duration;
 
 fn status(times: u64) -> Value {

@@ -3,16 +3,6 @@
 use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count};
 
-/// The agent's test of one server.
-#[derive(Debug, Clone, serde::Deserialize)]
-pub(crate) struct ConsulServerFacts {
-    url: String,
-    /// Why the server cannot serve requests.
-    problem: Option<String>,
-    #[serde(default)]
-    refuses_token: bool,
-}
-
 pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let servers = &facts.consul_servers;
     if servers.is_empty() {

@@ -2,6 +2,7 @@
 
 use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::Facts;
+use crate::console::drains::{drain_origin, off_command};
 
 pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     for drain in &facts.drains {
@@ -12,9 +13,9 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         };
         report.add(
             DoctorFinding::new(FindingName::RemoteDrain, Severity::Note, drain.subject())
-                .seen(drain.origin())
+                .seen(drain_origin(&drain))
                 .means(means)
-                .remedy(format!("once the host is repaired or replaced, run `{}`", drain.off_command())),
+                .remedy(format!("once the host is repaired or replaced, run `{}`", off_command(&drain))),
         );
     }
 }
@@ -22,7 +23,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
 #[cfg(test)]
 mod tests {
     use super::super::testing::found;
-    use crate::responses::DrainReport;
+    use shoal_types::api::DrainReport;
 
     #[test]
     fn drain_of_a_member_is_a_note() {

@@ -8,7 +8,7 @@ use super::super::finding::{
 };
 use super::{Facts, count};
 use crate::model::MemberStatus;
-use crate::responses::ProtectedRow;
+use shoal_types::api::ProtectedRow;
 
 /// A datagram within this time has arrived during the examination, or just before it.
 const HEARD_WITHIN_MS: u64 = 3_000;

@@ -2,6 +2,7 @@
 
 use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count, show_span, times};
+use shoal_types::api::{RefusalEntry, RefusalKind, RefusalSource};
 
 /// An older refusal is only a note, so that the warning ends soon after its cause.
 const RECENT_MS: u64 = 15 * 60_000;
@@ -10,49 +11,37 @@ const REPEATS_MIN: u64 = 10;
 /// Findings of each name.
 const LISTED_MAX: usize = 5;
 
-/// Equal refusals of one caller.
-#[derive(Debug, Clone, serde::Deserialize)]
-pub(crate) struct RefusalFacts {
-    kind: String,
-    caller: String,
-    method: String,
-    endpoint: String,
-    service: String,
-    status: u16,
-    reason: String,
-    count: u64,
-    last_unix_ms: u64,
-    #[serde(default)]
-    registered_since: bool,
+fn needs_action(entry: &RefusalEntry, unix_ms: u64) -> bool {
+    let is_casual = match (entry.source.method.as_str(), entry.source.kind) {
+        // Programs test for features that way, and a Consul without ACLs or namespaces responds the same. Most keys that
+        // read as absent are optional.
+        ("GET", RefusalKind::Unsupported) => {
+            entry.source.endpoint == "other" || matches!(entry.source.status, 401 | 404)
+        }
+        ("GET", _) => entry.count < REPEATS_MIN,
+        // Many clients register again after such a heartbeat.
+        _ => entry.source.status == 404 && entry.count < REPEATS_MIN,
+    };
+    !is_casual && !entry.registered_since && unix_ms.saturating_sub(entry.last_unix_ms) < RECENT_MS
 }
 
-impl RefusalFacts {
-    fn needs_action(&self, unix_ms: u64) -> bool {
-        let is_casual = match (self.method.as_str(), self.kind.as_str()) {
-            // Programs test for features that way, and a Consul without ACLs or namespaces responds the same. Most keys that
-            // read as absent are optional.
-            ("GET", "unsupported") => self.endpoint == "other" || matches!(self.status, 401 | 404),
-            ("GET", _) => self.count < REPEATS_MIN,
-            // Many clients register again after such a heartbeat.
-            _ => self.status == 404 && self.count < REPEATS_MIN,
-        };
-        !is_casual && !self.registered_since && unix_ms.saturating_sub(self.last_unix_ms) < RECENT_MS
-    }
-
-    fn describe(&self, unix_ms: u64) -> String {
-        let Self { caller, method, endpoint, status, reason, .. } = self;
-        let service = if self.service.is_empty() { String::new() } else { format!(" for {}", self.service) };
-        let (times, age) = (times(self.count), show_span(unix_ms.saturating_sub(self.last_unix_ms)));
-        let outcome = if self.registered_since { " (the service has registered since)" } else { "" };
-        format!(
-            "{caller} sent {method} {endpoint}{service} {times}, last {age} ago, and got {status}: {reason}{outcome}"
-        )
-    }
+fn describe(entry: &RefusalEntry, unix_ms: u64) -> String {
+    let (RefusalSource { caller, method, endpoint, status, .. }, reason) = (&entry.source, &entry.reason);
+    let service = if entry.source.service.is_empty() {
+        String::new()
+    } else {
+        format!(" for {}", entry.source.service)
+    };
+    let (times, age) = (times(entry.count), show_span(unix_ms.saturating_sub(entry.last_unix_ms)));
+    let outcome = if entry.registered_since { " (the service has registered since)" } else { "" };
+    format!(
+        "{caller} sent {method} {endpoint}{service} {times}, last {age} ago, and got {status}: {reason}{outcome}"
+    )
 }
 
 pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let (unsupported, refused): (Vec<_>, Vec<_>) =
-        facts.refusals.iter().partition(|entry| entry.kind == "unsupported");
+        facts.refusals.iter().partition(|entry| entry.source.kind == RefusalKind::Unsupported);
     for (finding, mut entries) in [
         (
             DoctorFinding::new(FindingName::RequestsUnsupported, Severity::Note, "")
@@ -71,21 +60,21 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         ),
     ] {
         // Each caller's most urgent entry comes before any caller's second, so that a noisy one hides no other.
-        let urgency = |entry: &RefusalFacts| (!entry.needs_action(facts.unix_ms), entry.method == "GET");
+        let urgency = |entry: &RefusalEntry| (!needs_action(entry, facts.unix_ms), entry.source.method == "GET");
         entries.sort_by_key(|entry| urgency(entry));
         let mut ranked = Vec::new();
         for (at, entry) in entries.iter().enumerate() {
-            let turn = entries[..at].iter().filter(|earlier| earlier.caller == entry.caller).count();
-            ranked.push((!entry.needs_action(facts.unix_ms), turn, at));
+            let turn = entries[..at].iter().filter(|earlier| earlier.source.caller == entry.source.caller).count();
+            ranked.push((!needs_action(entry, facts.unix_ms), turn, at));
         }
         ranked.sort_unstable();
         for (position, (is_note, _, at)) in ranked.into_iter().take(LISTED_MAX).enumerate() {
-            let mut seen = entries[at].describe(facts.unix_ms);
+            let mut seen = describe(entries[at], facts.unix_ms);
             if position + 1 == LISTED_MAX && entries.len() > LISTED_MAX {
                 seen += &format!(" (/v1/shoal/refusals lists {})", count(entries.len() - LISTED_MAX, "other"));
             }
             let severity = if is_note { Severity::Note } else { Severity::Warning };
-            report.add(DoctorFinding { severity, about: entries[at].caller.clone(), ..finding.clone().seen(seen) });
+            report.add(DoctorFinding { severity, about: entries[at].source.caller.clone(), ..finding.clone().seen(seen) });
         }
     }
 }
@@ -94,10 +83,10 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
 mod tests {
     use super::*;
 
-    fn refusal(kind: &str, method: &str, count: u64) -> RefusalFacts {
+    fn refusal(kind: &str, method: &str, count: u64) -> RefusalEntry {
         let entry = serde_json::json!({
             "kind": kind, "caller": "uid 7", "method": method, "endpoint": "/", "service": "web", "status": 400,
-            "reason": "why", "count": count, "last_unix_ms": 0,
+            "reason": "why", "count": count, "first_unix_ms": 0, "last_unix_ms": 0,
         });
         serde_json::from_value(entry).expect("is valid")
     }
@@ -111,7 +100,11 @@ mod tests {
 
     #[test]
     fn noisy_caller_hides_no_other() {
-        let entry = |caller: &str| RefusalFacts { caller: caller.to_owned(), ..refusal("denied", "PUT", 1) };
+        let entry = |caller: &str| {
+            let mut entry = refusal("denied", "PUT", 1);
+            caller.clone_into(&mut entry.source.caller);
+            entry
+        };
         let refusals = [vec![entry("noisy"); 100], vec![entry("quiet")]].concat();
         let mut report = DoctorReport::default();
         judge(&Facts { refusals, ..Facts::default() }, &mut report);

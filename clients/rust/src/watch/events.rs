@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::Value;
+use shoal_types::api::MemberReport;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -186,20 +187,22 @@ impl From<String> for ChangeKind {
 
 /// A member as a watch reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(default)]
+#[serde(from = "MemberReport")]
 pub struct WatchedMember {
     /// Name.
-    #[serde(deserialize_with = "null_as_default")]
     pub name: String,
     /// Gossip address.
-    #[serde(deserialize_with = "null_as_default")]
     pub address: String,
     /// `alive`, `suspect`, `failed` or `left`.
-    #[serde(deserialize_with = "null_as_default")]
     pub status: String,
     /// The node's generation, which identifies its run.
-    #[serde(deserialize_with = "null_as_default")]
     pub generation: u64,
+}
+
+impl From<MemberReport> for WatchedMember {
+    fn from(MemberReport { name, address, status, generation, .. }: MemberReport) -> Self {
+        Self { name, address, status, generation }
+    }
 }
 
 /// An instance as a watch reports it.

@@ -81,8 +81,7 @@ pub struct HolderReceipt {
 }
 
 /// What a holder means to its instance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HolderRole {
     /// The instance has this holder's port and health.
     Current,
@@ -92,6 +91,18 @@ pub enum HolderRole {
     Undefined,
     /// It no longer counts, and never will again.
     Dismissed,
+}
+
+impl HolderRole {
+    /// As the API writes it.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Current => "current",
+            Self::Reserve => "reserve",
+            Self::Undefined => "undefined",
+            Self::Dismissed => "dismissed",
+        }
+    }
 }
 
 /// The agent's response to a claim.

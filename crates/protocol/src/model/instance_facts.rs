@@ -30,6 +30,17 @@ pub enum HolderPhase {
     Draining,
 }
 
+impl HolderPhase {
+    /// As the API writes it.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::Ready => "ready",
+            Self::Draining => "draining",
+        }
+    }
+}
+
 /// A process that keeps an instance alive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holder {

@@ -5,9 +5,6 @@ use super::{KeyId, NodeRecord};
 /// A deadline that is further away than this, 30 days, is reported as a likely mistake.
 pub const MIGRATION_MS_MAX: u64 = 30 * 24 * 3_600_000;
 
-/// Hosts that have not changed are cut off this long before the deadline, because clocks differ.
-pub const MIGRATION_CUT_OFF_MS: u64 = 30_000;
-
 /// The extension field of a node's record: the deadline (u64, little endian), a byte of flags, and the name.
 const MIGRATION_FIELD: u16 = 4;
 const CHANGES_KEYS: u8 = 1;

@@ -11,7 +11,6 @@ pub(crate) mod consul_copy;
 mod coordinate;
 mod duration;
 mod encoding;
-mod forecast;
 mod holder_commands;
 #[cfg(feature = "http-checks")]
 mod http_url;
@@ -27,7 +26,6 @@ mod node;
 mod output;
 mod packed;
 mod pasted;
-pub mod phrases;
 mod port_checks;
 mod ports;
 mod prepared_query;
@@ -37,7 +35,6 @@ mod registrars;
 pub mod remote_drains;
 mod secrets;
 mod service;
-mod service_health;
 mod tagged_urls;
 mod text;
 mod text_rules;
@@ -52,7 +49,6 @@ pub use consul_copy::{COPY_MARK, copy_id};
 pub use coordinate::{COORDINATE_DIMENSIONS, Coordinate, Rtt};
 pub use duration::{DURATION_WANT, parse_duration, show_duration};
 pub use encoding::{EncodingError, read_text};
-pub use forecast::RestartForecast;
 pub(crate) use holder_commands::OWN_WEIGHTS_FIELD;
 pub use holder_commands::{
     ClaimResponse, HolderClaim, HolderCommand, HolderError, HolderReceipt, HolderRole,
@@ -72,7 +68,7 @@ pub use local_state::{FileDefinitions, LocalCheck, LocalCommand, LocalError, Loc
 pub use locality::ServiceLocality;
 pub use member::Silence;
 pub use member::{Incarnation, Member};
-pub use migration::{MIGRATION_CUT_OFF_MS, MIGRATION_MS_MAX, MigrationNotice};
+pub use migration::{MIGRATION_MS_MAX, MigrationNotice};
 pub(crate) use node::JoinProgramStatus;
 pub use node::NodeRecord;
 pub use output::{OUTPUT_BYTES_MAX, captured_output, shareable_output, shorten_output, truncate_output};
@@ -88,7 +84,10 @@ pub use reach::HostPort;
 pub use registrars::{REPLACED_OUTPUT, RegistrarKind, RegistrarTrouble, STATE_TTL};
 pub use secrets::{names_secret, without_keys, without_passwords};
 pub use service::{Port, ServiceDefinition, ServiceRecord, TaggedAddress, Weights};
-pub use service_health::{CrashCause, CrashReport, HealthReport, ServiceHealth, WriterReport};
+pub use shoal_types::api::{
+    CrashCause, CrashReport, HealthReport, MIGRATION_CUT_OFF_MS, RestartForecast, ServiceHealth,
+    WriterReport, phrases,
+};
 pub use shoal_types::{ALL_INSTANCES_KEY, PRIORITY_KEY, SINGLE_WRITER_KEY};
 pub use tagged_urls::{is_url, tagged_urls};
 pub use text::{abridged, is_hidden, visible, visible_json, visible_line};

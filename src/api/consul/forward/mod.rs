@@ -11,8 +11,6 @@ mod request;
 mod server;
 mod token;
 
-pub(crate) use server::ServerDiagnosis;
-
 use crate::api::access::Token;
 use crate::api::access::tokens::Credential;
 use crate::api::call::Call;

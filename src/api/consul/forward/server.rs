@@ -6,6 +6,7 @@ use crate::pools::{FairPool, Lease, PoolClient, PoolMeters, PoolName};
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
+use shoal_types::api::ServerDiagnosis;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -48,15 +49,6 @@ impl RequestPermit {
             None => std::future::pending().await,
         }
     }
-}
-
-/// The result of testing a server, for `shoal doctor`.
-#[derive(Debug, serde::Serialize)]
-pub(crate) struct ServerDiagnosis {
-    url: String,
-    /// Why the server cannot serve requests.
-    problem: Option<String>,
-    refuses_token: bool,
 }
 
 impl ConsulServer {

@@ -4,6 +4,8 @@
 //! names displaces only its own kind. An open watch is never dropped; the limits on waiting requests bound those.
 //! Whatever is dropped leaves a mark in the [`CallerCoverage`].
 
+pub use shoal_types::api::ANY_CLUSTER;
+
 use crate::model::Instant;
 use crate::wire::callers::{
     CallerCoverage, CallerIdentity, CallerKey, CallerPage, CallerQuery, CallerRow, CallerSelection,
@@ -20,9 +22,6 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// How long a row is kept after its last lookup.
 pub const REMEMBERED_FOR: Duration = Duration::from_secs(30 * 24 * 3_600);
-/// The cluster of a lookup that takes the nearest one with instances. Its own cluster comes first.
-pub const ANY_CLUSTER: &str = "any";
-
 /// Rows for registered services, and for other names.
 pub(super) const REGISTERED_MAX: usize = 16_384;
 pub(super) const UNKNOWN_MAX: usize = 2_048;
