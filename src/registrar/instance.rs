@@ -1,5 +1,6 @@
 //! An instance to register, and how labels describe it.
 
+use super::definition::{CheckDefinition, DefinedCheckKind, DefinedWeights, InstanceDefinition};
 use super::settings::{LabelSettings, is_on, split_list};
 use crate::definition::service_registration;
 use crate::model::{CheckStatus, RegistrarKind};
@@ -17,7 +18,7 @@ pub(crate) const STATE_TTL: &str = "87600h";
 pub(crate) struct WantedInstance {
     pub(crate) id: String,
     /// The definition, without the states.
-    pub(crate) definition: Value,
+    pub(crate) definition: InstanceDefinition,
     /// The checks whose state the command reports, by id.
     pub(crate) states: BTreeMap<String, ReportedState>,
     /// Distinguishes the runs of its program. If somebody deregisters the instance, it returns with the next run; with `None`
@@ -49,15 +50,14 @@ pub(crate) fn default_port(service: &Value) -> u64 {
 
 impl WantedInstance {
     pub(crate) fn service(&self) -> &str {
-        self.definition["Name"].as_str().unwrap_or_default()
+        &self.definition.name
     }
 
     /// `ADDRESS:PORT`, with `NODE` for the address of the node.
     pub(crate) fn endpoint(&self) -> String {
-        let address =
-            self.definition["Address"].as_str().filter(|address| !address.is_empty()).unwrap_or("NODE");
+        let address = if self.definition.address.is_empty() { "NODE" } else { &self.definition.address };
         let (open, close) = if address.contains(':') { ("[", "]") } else { ("", "") };
-        format!("{open}{address}{close}:{}", default_port(&self.definition))
+        format!("{open}{address}{close}:{}", default_port(&self.definition.to_json()))
     }
 
     pub(crate) fn is_passing(&self) -> bool {
@@ -66,13 +66,15 @@ impl WantedInstance {
 
     /// Makes it as unhealthy as the instance `id`, so that a maintenance of that one covers both.
     pub(crate) fn follow(&mut self, id: &str) {
-        let check = json!({"CheckID": format!("alias:{}", self.id), "Name": "Same port", "AliasService": id});
-        self.definition["Checks"].as_array_mut().expect("it has a state check").push(check);
+        let alias = DefinedCheckKind::AliasService(id.to_owned());
+        self.definition.checks.push(CheckDefinition::named(format!("alias:{}", self.id), "Same port", alias));
     }
 
     /// Applies the agent's rules for a definition. The error is what the agent would respond.
     pub(crate) fn validate(&self) -> Result<(), String> {
-        service_registration(self.definition.to_string().as_bytes()).map(drop).map_err(|invalid| invalid.text)
+        service_registration(self.definition.to_json().to_string().as_bytes())
+            .map(drop)
+            .map_err(|invalid| invalid.text)
     }
 
     /// The body of its registration.
@@ -81,14 +83,14 @@ impl WantedInstance {
         // An annotation adds a check to all pods of a Service at once. They must not all wait for its first run.
         let is_ready_pod = self.is_passing()
             && self.states.keys().any(|id| RegistrarKind::of_check_id(id) == Some(RegistrarKind::Pods));
-        for check in body["Checks"].as_array_mut().into_iter().flatten() {
-            if let Some(state) = check["CheckID"].as_str().and_then(|id| self.states.get(id)) {
-                check["Status"] = state.status.as_str().into();
-            } else if is_ready_pod && check.get("Status").is_none() && check.get("Interval").is_some() {
-                check["Status"] = CheckStatus::Passing.as_str().into();
+        for check in &mut body.checks {
+            if let Some(state) = self.states.get(&check.id) {
+                check.start_as(state.status);
+            } else if is_ready_pod && check.options.status.is_none() && check.options.interval.is_some() {
+                check.start_as(CheckStatus::Passing);
             }
         }
-        body
+        body.to_json()
     }
 }
 
@@ -132,6 +134,10 @@ impl InstanceDraft<'_> {
         self.settings.get(self.port, key)
     }
 
+    fn text(&self, key: &str) -> Option<String> {
+        self.setting(key).map(str::to_owned)
+    }
+
     fn number(&self, key: &str, min: u16) -> Result<Option<u16>, String> {
         let parse = |text: &str| {
             text.parse().map_err(|_| format!("{key} = {text:?}: expected a number from {min} to 65535"))
@@ -146,33 +152,30 @@ impl InstanceDraft<'_> {
         let mut tags = split_list(self.setting("tags").unwrap_or_default());
         tags.extend(self.tags.iter().cloned());
         let (check, name) = &self.state_check;
-        let mut checks = vec![json!({"CheckID": check, "Name": name, "TTL": STATE_TTL})];
+        let mut checks =
+            vec![CheckDefinition::named(check.clone(), name, DefinedCheckKind::Ttl(STATE_TTL.to_owned()))];
         checks.extend(self.checks()?);
-        let mut definition = json!({
-            "ID": self.id, "Name": self.service, "Address": self.at.address, "Port": self.at.port,
-            "Tags": tags, "Meta": meta, "Checks": checks,
-        });
-        if let Some(weight) = self.number("weight", 1)? {
-            definition["Weights"] = json!({"Passing": weight, "Warning": weight});
-        }
-        if let Some(priority) = self.number("priority", 0)? {
-            definition["Priority"] = priority.into();
-        }
-        for (setting, field) in [("all_instances", "AllInstances"), ("single_writer", "SingleWriter")] {
-            if self.settings.is_on(self.port, setting) {
-                definition[field] = true.into();
-            }
-        }
-        for (setting, field) in [("on_agent_failure", "OnAgentFailure"), ("port_check", "PortCheck")] {
-            if let Some(word) = self.setting(setting) {
-                definition[field] = word.into();
-            }
-        }
+        let definition = InstanceDefinition {
+            id: self.id.clone(),
+            name: self.service.clone(),
+            address: self.at.address.clone(),
+            port: self.at.port.into(),
+            tags,
+            meta,
+            checks,
+            weights: self.number("weight", 1)?.map(|weight| DefinedWeights::both(weight.into())),
+            priority: self.number("priority", 0)?,
+            all_instances: self.settings.is_on(self.port, "all_instances"),
+            single_writer: self.settings.is_on(self.port, "single_writer"),
+            on_agent_failure: self.text("on_agent_failure"),
+            port_check: self.text("port_check"),
+            copied: serde_json::Map::new(),
+        };
         Ok(WantedInstance { id: self.id, definition, states: [(self.state_check.0, state)].into(), run })
     }
 
     /// The checks that the settings name.
-    fn checks(&self) -> Result<Vec<Value>, String> {
+    fn checks(&self) -> Result<Vec<CheckDefinition>, String> {
         let (id, place) = (&self.id, self.at);
         let target = SocketAddr::new(place.from_here, place.port);
         let mut checks = Vec::new();
@@ -180,16 +183,17 @@ impl InstanceDraft<'_> {
             let Some(path) = self.setting(key) else { continue };
             // Only a path: an image must not make the agent call other hosts.
             let url = format!("{scheme}://{target}/{}", path.trim_start_matches('/'));
-            let mut check = json!({"CheckID": format!("service:{id}:{scheme}"), "HTTP": url});
-            if let Some(method) =
-                self.setting(&format!("{key}_method")).or_else(|| self.setting("check_http_method"))
-            {
-                check["Method"] = method.into();
-            }
+            let mut check =
+                CheckDefinition::new(format!("service:{id}:{scheme}"), DefinedCheckKind::Http(url));
+            check.options.method =
+                self.text(&format!("{key}_method")).or_else(|| self.text("check_http_method"));
             checks.push(check);
         }
         if self.settings.is_on(self.port, "check_tcp") {
-            checks.push(json!({"CheckID": format!("service:{id}:tcp"), "TCP": target.to_string()}));
+            checks.push(CheckDefinition::new(
+                format!("service:{id}:tcp"),
+                DefinedCheckKind::Tcp(target.to_string()),
+            ));
         }
         if let Some(service) = self.setting("check_grpc").filter(|value| is_on(value)) {
             // registrator knows no names of gRPC services, only "on".
@@ -199,8 +203,10 @@ impl InstanceDraft<'_> {
                 service.trim_start_matches('/')
             };
             let target = if service.is_empty() { target.to_string() } else { format!("{target}/{service}") };
-            let tls = self.settings.is_on(self.port, "check_grpc_use_tls");
-            checks.push(json!({"CheckID": format!("service:{id}:grpc"), "GRPC": target, "GRPCUseTLS": tls}));
+            let mut check =
+                CheckDefinition::new(format!("service:{id}:grpc"), DefinedCheckKind::Grpc(target));
+            check.options.grpc_use_tls = Some(self.settings.is_on(self.port, "check_grpc_use_tls"));
+            checks.push(check);
         }
         if self.setting("check_cmd").is_some() {
             return Err("check_cmd runs a program in the container: use HEALTHCHECK instead".to_owned());
@@ -214,29 +220,20 @@ impl InstanceDraft<'_> {
             let script = script
                 .replace("$SERVICE_IP", &place.from_here.to_string())
                 .replace("$SERVICE_PORT", &place.port.to_string());
-            checks
-                .push(json!({"CheckID": format!("service:{id}:script"), "Args": ["/bin/sh", "-c", script]}));
+            let command = DefinedCheckKind::Args(vec!["/bin/sh".to_owned(), "-c".to_owned(), script]);
+            checks.push(CheckDefinition::new(format!("service:{id}:script"), command));
         }
-        let skips_verification = self.settings.is_on(self.port, "check_tls_skip_verify");
-        for check in &mut checks {
-            check["Interval"] = self.setting("check_interval").unwrap_or(INTERVAL).into();
-            if let Some(timeout) = self.setting("check_timeout") {
-                check["Timeout"] = timeout.into();
-            }
-            if skips_verification {
-                check["TLSSkipVerify"] = true.into();
-            }
+        for CheckDefinition { options, .. } in &mut checks {
+            options.interval = Some(self.setting("check_interval").unwrap_or(INTERVAL).to_owned());
+            options.timeout = self.text("check_timeout");
+            options.tls_skip_verify = self.settings.is_on(self.port, "check_tls_skip_verify");
         }
-        if let Some(ttl) = self.setting("check_ttl") {
-            checks.push(json!({"CheckID": format!("service:{id}"), "TTL": ttl}));
+        if let Some(ttl) = self.text("check_ttl") {
+            checks.push(CheckDefinition::new(format!("service:{id}"), DefinedCheckKind::Ttl(ttl)));
         }
-        for check in &mut checks {
-            if let Some(status) = self.setting("check_initial_status") {
-                check["Status"] = status.into();
-            }
-            if let Some(after) = self.setting("check_deregister_after") {
-                check["DeregisterCriticalServiceAfter"] = after.into();
-            }
+        for CheckDefinition { options, .. } in &mut checks {
+            options.status = self.text("check_initial_status");
+            options.deregister_critical_service_after = self.text("check_deregister_after");
         }
         Ok(checks)
     }

@@ -5,6 +5,7 @@
 
 pub(crate) mod consul;
 pub(crate) mod containers;
+mod definition;
 pub(crate) mod instance;
 pub(crate) mod pods;
 mod registrations;

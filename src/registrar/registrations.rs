@@ -1,5 +1,6 @@
 //! The agent's side: changes its registrations until they are the wanted ones.
 
+use super::definition::InstanceDefinition;
 use super::instance::{ReportedState, WantedInstance};
 use crate::client::{Check, Client, Error, ServiceInstance};
 use crate::model::phrases::NODE_FULL;
@@ -77,7 +78,7 @@ enum KnownInstance {
     /// Somebody deregistered it during this run of its program. It stays so until the next run.
     Removed { run: String },
     /// The agent refuses this definition. `for_room`: it has too many entries, so a deregistration may help.
-    Refused { definition: Value, for_room: bool },
+    Refused { definition: InstanceDefinition, for_room: bool },
 }
 
 /// Whether the agent, after its node was down, waits for the source to be read again.

@@ -10,8 +10,9 @@ use crate::client::Check;
 use crate::model::phrases::TTL_EXPIRED;
 use crate::model::{COPY_MARK, CheckStatus, shareable_output};
 use crate::registrar::RegistrarPlan;
+use crate::registrar::definition::{CheckDefinition, DefinedCheckKind, InstanceDefinition};
 use crate::registrar::instance::{ReportedState, STATE_TTL, WantedInstance, default_port};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 
@@ -55,15 +56,23 @@ pub(super) fn plan<Source: Directory, Target: Directory>(
         }
         let copy = format!("{}:{id}", Source::ORIGIN);
         let own = format!("copy:{copy}");
-        let mut checks = vec![json!({
-            "CheckID": own, "Name": "shoal consul runs", "TTL": COPY_TTL, "DeregisterCriticalServiceAfter": COPY_REMOVED_AFTER,
-            "Notes": format!("{KEEPER_NOTE}{}", source.node.name),
-        })];
+        let mut keeper = CheckDefinition::named(
+            own.clone(),
+            "shoal consul runs",
+            DefinedCheckKind::Ttl(COPY_TTL.to_owned()),
+        );
+        keeper.options.deregister_critical_service_after = Some(COPY_REMOVED_AFTER.to_owned());
+        keeper.options.notes = Some(format!("{KEEPER_NOTE}{}", source.node.name));
+        let mut checks = vec![keeper];
         let heartbeat = ReportedState { is_heartbeat: true, ..ReportedState::new(CheckStatus::Passing, "") };
         let mut states = BTreeMap::from([(own, heartbeat)]);
         let mut add = |check: &str, name: &str, state: ReportedState| {
             let check = format!("{copy}:{check}");
-            checks.push(json!({"CheckID": check, "Name": name, "TTL": STATE_TTL}));
+            checks.push(CheckDefinition::named(
+                check.clone(),
+                name,
+                DefinedCheckKind::Ttl(STATE_TTL.to_owned()),
+            ));
             states.insert(check, state);
         };
         for (check_id, check) in
@@ -82,24 +91,25 @@ pub(super) fn plan<Source: Directory, Target: Directory>(
                 ReportedState::new(CheckStatus::Critical, "the agent that has the original does not answer");
             add("_outdated", "The original is known", state);
         }
-        let mut definition =
-            json!({"ID": copy, "Name": service["Service"], "Meta": service["Meta"], "Checks": checks});
-        if !definition["Meta"].is_object() {
-            definition["Meta"] = json!({});
-        }
-        definition["Meta"][COPY_MARK] = Source::ORIGIN.into();
+        let fields =
+            Target::FIELDS.iter().chain(&["Address", "Meta"]).filter(|field| !service[**field].is_null());
+        let fields = fields.map(|field| ((*field).to_owned(), service[*field].clone()));
+        let name = service["Service"].as_str().unwrap_or_default().to_owned();
+        let mut definition = match serde_json::from_value(Value::Object(fields.collect())) {
+            Ok(original) => InstanceDefinition { id: copy.clone(), name, checks, ..original },
+            Err(error) => {
+                plan.left_out.insert(id.clone(), format!("its definition cannot be read: {error}"));
+                continue;
+            }
+        };
+        definition.meta.insert(COPY_MARK.to_owned(), Source::ORIGIN.to_owned());
         // An empty address stands for that of the node, which need not be the same in both directories.
-        definition["Address"] = match service["Address"].as_str().unwrap_or_default() {
-            "" if source.node.address != target.node.address => &source.node.address,
-            address => address,
-        }
-        .into();
-        for field in Target::FIELDS.iter().filter(|field| !service[**field].is_null()) {
-            definition[*field] = service[*field].clone();
+        if definition.address.is_empty() && source.node.address != target.node.address {
+            definition.address.clone_from(&source.node.address);
         }
         // Agents list the default port as `Port` too, but refuse a registration with both.
-        if definition["Ports"][0].is_object() {
-            definition["Port"] = 0.into();
+        if definition.copied.get("Ports").is_some_and(|ports| ports[0].is_object()) {
+            definition.port = 0;
         }
         plan.wanted.insert(copy.clone(), WantedInstance { id: copy, definition, states, run: None });
     }
@@ -156,6 +166,7 @@ mod tests {
     use super::super::original::AgentNode;
     use super::*;
     use crate::client::Client;
+    use serde_json::json;
 
     fn listing(address: &str, services: Value, checks: Value) -> HostListing {
         HostListing {
@@ -177,7 +188,10 @@ mod tests {
             let copies =
                 |target| plan::<ConsulAgent, Client>(&host(port), target, &BTreeSet::new(), false).wanted;
             let copy = &copies(&empty)["consul:api"];
-            assert_eq!((&copy.definition["Port"], &copy.definition["Ports"]), (&json!(0), &ports));
+            assert_eq!(
+                (&copy.definition.to_json()["Port"], &copy.definition.to_json()["Ports"]),
+                (&json!(0), &ports)
+            );
             assert_eq!(copy.endpoint(), "NODE:8080");
             assert!(copies(&host(8080)).is_empty(), "it has a twin");
         }
@@ -206,11 +220,14 @@ mod tests {
                 "copy:consul:web passing "
             ]
         );
-        assert_eq!((copy.endpoint().as_str(), &copy.definition["Tags"]), ("10.0.0.1:80", &json!(["v2"])));
-        assert_eq!(copy.definition["Locality"]["Zone"], "a");
+        assert_eq!(
+            (copy.endpoint().as_str(), &copy.definition.to_json()["Tags"]),
+            ("10.0.0.1:80", &json!(["v2"]))
+        );
+        assert_eq!(copy.definition.to_json()["Locality"]["Zone"], "a");
         let for_consul =
             &plan::<Client, ConsulAgent>(&source, &target, &BTreeSet::new(), true).wanted["shoal:web"];
-        assert!(for_consul.definition.get("Locality").is_none());
+        assert!(for_consul.definition.copied.get("Locality").is_none());
         assert_eq!(for_consul.states["shoal:web:_outdated"].status, CheckStatus::Critical);
     }
 

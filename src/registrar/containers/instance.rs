@@ -184,13 +184,7 @@ mod tests {
         }
         let container: Container = serde_json::from_value(description).expect("a description");
         let planned = plan(&container, false, options, &[]).into_iter().map(|planned| match planned.result {
-            Ok(i) => format!(
-                "{} {} {}:{}",
-                i.service(),
-                i.id,
-                i.definition["Address"].as_str().unwrap_or("?"),
-                i.definition["Port"]
-            ),
+            Ok(i) => format!("{} {} {}:{}", i.service(), i.id, i.definition.address, i.definition.port),
             Err(why) => why,
         });
         planned.collect()
@@ -268,7 +262,8 @@ mod tests {
             })
         };
         let standby = serde_json::from_value(container("2")).expect("a description");
-        let definition = plan(&standby, false, &Options::default(), &[]).remove(0).result.unwrap().definition;
+        let definition =
+            plan(&standby, false, &Options::default(), &[]).remove(0).result.unwrap().definition.to_json();
         assert_eq!((&definition["Priority"], &definition["AllInstances"]), (&json!(2), &json!(true)));
         let wrong = planned(container("high"), &Options::default());
         assert_eq!(wrong, [r#"priority = "high": expected a number from 0 to 65535"#]);
@@ -288,7 +283,7 @@ mod tests {
         let options = Options { allow_scripts: true, ..Options::default() };
         let planned = plan(&container, false, &options, &[]);
         let Ok(instance) = &planned[0].result else { panic!("{planned:?}") };
-        let checks = &instance.definition["Checks"];
+        let checks = &instance.definition.to_json()["Checks"];
         assert_eq!(checks[0]["CheckID"], "container:a:80");
         assert_eq!(
             (&checks[1]["HTTP"], &checks[1]["Interval"]),
@@ -342,7 +337,7 @@ mod tests {
         let container = serde_json::from_value(container).expect("a description");
         let instance =
             plan(&container, false, &Options::default(), &[]).remove(1).result.expect("is registered");
-        let checks = &instance.definition["Checks"];
+        let checks = &instance.definition.to_json()["Checks"];
         assert_eq!((&checks[1]["Method"], &checks[2]["Method"]), (&Value::Null, &json!("HEAD")));
     }
 }

@@ -255,7 +255,7 @@ impl Sync<'_, '_, '_> {
                     continue;
                 }
                 if let Some(earlier) = wanted.insert(id.clone(), instance) {
-                    let earlier = earlier.definition["Meta"][META_NAME].as_str().unwrap_or_default();
+                    let earlier = earlier.definition.meta.get(META_NAME).map_or("", String::as_str);
                     leave_out(earlier.to_owned(), format!("the later container {name} has the same id {id}"));
                 }
             }

@@ -8,9 +8,9 @@ use super::inventory::{Inventory, default_name};
 use super::objects::{KubeService, ObjectKey, Pod, PortProtocol};
 use super::offer::{FurtherNames, OfferedPort, PORTS_MAX, PodOffer, PortName};
 use crate::model::{RegistrarKind, fault_in_dns};
+use crate::registrar::definition::DefinedWeights;
 use crate::registrar::instance::WantedInstance;
 use crate::registrar::settings::LabelSettings;
-use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The key in the metadata that marks an instance as one of this command. Its value is the name of the node.
@@ -340,10 +340,11 @@ fn share_node_ports(pods: &mut [PlannedPod]) {
     let shared_ids: BTreeSet<String> = by_id.keys().cloned().collect();
     for instances in by_id.into_values() {
         let passing = || instances.iter().filter(|it| it.is_passing());
-        let weight: u64 = passing().map(|it| it.definition["Weights"]["Passing"].as_u64().unwrap_or(1)).sum();
+        let weight: u64 =
+            passing().map(|it| it.definition.weights.map_or(1, |weights| weights.passing)).sum();
         let weight = weight.clamp(1, u16::MAX.into());
         let mut shared = WantedInstance::clone(passing().next().unwrap_or(&instances[0]));
-        shared.definition["Weights"] = json!({"Passing": weight, "Warning": weight});
+        shared.definition.weights = Some(DefinedWeights::both(weight));
         instances.into_iter().for_each(|it| it.clone_from(&shared));
     }
     // A pod on its own can have the name of a Service.

@@ -117,7 +117,7 @@ fn node_port_is_one_instance_with_the_weight_of_its_ready_pods() {
     let all: Vec<_> =
         plan.pods.into_iter().flat_map(|pod| pod.instances).filter(|it| it.service() == "web").collect();
     assert!(all.len() == 3 && all.iter().all(|it| *it == all[0]));
-    assert_eq!(all[0].definition["Weights"]["Passing"], 5);
+    assert_eq!(all[0].definition.to_json()["Weights"]["Passing"], 5);
     assert_eq!(all[0].states["pod:default/web:80"].status, CheckStatus::Passing);
 }
 
