@@ -35,6 +35,29 @@ use steps::Reaper;
 use tokio::sync::mpsc;
 use tokio::time::Sleep;
 
+/// How far a request to stop has come.
+enum StopPhase {
+    NotAsked,
+    /// The instance is out of lookups, and the command gets `signal` when the drain time is over.
+    Draining {
+        signal: Signal,
+        over: Pin<Box<Sleep>>,
+    },
+    /// The command has been told to stop.
+    Stopping,
+}
+
+impl StopPhase {
+    /// Returns the signal that began a drain, at its end. It is cancel-safe.
+    async fn drained(&mut self) -> Signal {
+        let Self::Draining { signal, over } = self else { return std::future::pending().await };
+        let signal = *signal;
+        over.await;
+        *self = Self::Stopping;
+        signal
+    }
+}
+
 /// Runs the command until it ends, and keeps the instance registered meanwhile.
 pub(in crate::cli) async fn run_command(
     args: Heartbeat,
@@ -57,39 +80,24 @@ pub(in crate::cli) async fn run_command(
     signals.handle_ignored();
     let (note, mut notes) = mpsc::unbounded_channel();
     let mut received = BTreeSet::new();
-    let (mut is_stopping, mut reaper) = (false, None);
+    let (mut phase, mut reaper) = (StopPhase::NotAsked, None);
     let ended = {
         let mut keeping = pin!(held.keep(note));
-        // The signal that began the drain, until the drain time is over.
-        let mut draining: Option<(Signal, Pin<Box<Sleep>>)> = None;
         let ended = loop {
-            let over = async {
-                match &mut draining {
-                    Some((signal, over)) => {
-                        over.await;
-                        *signal
-                    }
-                    None => std::future::pending().await,
-                }
-            };
             tokio::select! {
                 ended = job.ended() => break ended,
-                signal = over => {
-                    draining = None;
-                    stop_command(&mut job, signal, args.stop_signal, &signals);
-                }
+                signal = phase.drained() => stop_command(&mut job, signal, args.stop_signal, &signals),
                 signal = signals.next() => {
                     received.insert(signal.number());
                     match signal {
-                        CommandSignal::Named(signal) if asks_to_stop(signal, args.stop_signal) => {
-                            if std::mem::replace(&mut is_stopping, true) {
-                                stop_command(&mut job, signal, None, &signals);
-                            } else {
+                        CommandSignal::Named(signal) if asks_to_stop(signal, args.stop_signal) => match phase {
+                            StopPhase::NotAsked => {
                                 reaper = Reaper::start(job.id());
                                 held.begin_drain(output).await;
-                                draining = Some((signal, Box::pin(tokio::time::sleep(held.drain))));
+                                phase = StopPhase::Draining { signal, over: Box::pin(tokio::time::sleep(held.drain)) };
                             }
-                        }
+                            StopPhase::Draining { .. } | StopPhase::Stopping => stop_command(&mut job, signal, None, &signals),
+                        },
                         _ => job.forward(signal),
                     }
                 }
@@ -108,7 +116,7 @@ pub(in crate::cli) async fn run_command(
         received.insert(signal.number());
     }
     let end = match &ended {
-        Ok(_) if is_stopping => CommandEnd::Intended,
+        Ok(_) if !matches!(phase, StopPhase::NotAsked) => CommandEnd::Intended,
         Ok(status) => end_of(exit_code(*status), &received),
         Err(_) => CommandEnd::Crashed,
     };
