@@ -1,8 +1,8 @@
 //! Carries out what SWIM, the headcount and avoidance ask for: passes it between them, or puts it into the outbox.
 
 use super::availability::{
-    Availability, CheckedMember, HostVerdict, MemberEvidence, OwnerStatus, RestartGrace, ReturnFacts,
-    ReturnStep, SessionPurpose,
+    Availability, Candidacy, CheckedMember, HostVerdict, MemberEvidence, OwnerStatus, Precedence,
+    RestartGrace, ReturnFacts, ReturnStep, SessionPurpose,
 };
 use super::avoidance::AvoidanceOutput;
 use super::headcount::HeadcountOutput;
@@ -271,6 +271,21 @@ impl MemberList {
         let Some((known, evidence)) = self.evidence(key, cx) else { return self.port_checks.forget(key, cx) };
         let (state, until) = self.owner_state(&known, evidence, cx);
         let is_restored = self.restored.saved(key).is_some();
+        let checks_ports = cx.config.checks_ports() && cx.config.on_agent_failure() == OnAgentFailure::Verify;
+        let candidacy = if !(checks_ports && cx.own.is_running()) {
+            Candidacy::Barred
+        } else if self.port_checks.is_proven(&known, self.peers(), sources.proofs, cx.now) {
+            Candidacy::Proven
+        } else {
+            Candidacy::Unproven
+        };
+        let precedence = if is_restored {
+            Precedence::Restored
+        } else if self.swim.accusers_of(key).contains(&cx.own.key()) || self.swim.is_isolated(cx.now) {
+            Precedence::First
+        } else {
+            Precedence::InTurn
+        };
         let member = CheckedMember {
             known,
             state,
@@ -280,14 +295,8 @@ impl MemberList {
                 None if is_restored || evidence.is_quarantined => evidence.availability(),
                 None => Availability::Responsive,
             },
-            is_enabled: cx.own.is_running()
-                && cx.config.checks_ports()
-                && cx.config.on_agent_failure() == OnAgentFailure::Verify,
-            is_proven: self.port_checks.is_proven(&known, self.peers(), sources.proofs, cx.now),
-            is_restored,
-            goes_first: is_restored
-                || self.swim.accusers_of(key).contains(&cx.own.key())
-                || self.swim.is_isolated(cx.now),
+            candidacy,
+            precedence,
             is_mass_outage: evidence.silence.is_some() && self.avoidance.are_many(),
             deserves_patience: self.is_lossy() || self.swim.was_refused(key),
             peers: self.swim.peers(),

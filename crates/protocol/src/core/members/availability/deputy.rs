@@ -53,6 +53,50 @@ pub(crate) enum OwnerStatus {
     Gone,
 }
 
+/// Whether this agent can be one of the member's deputies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Candidacy {
+    /// It does not run, or is configured to make no port checks.
+    Barred,
+    /// Only once another deputy has reached the host.
+    Unproven,
+    /// The member has proven its address to this agent.
+    Proven,
+}
+
+/// When this agent steps in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Precedence {
+    /// After the candidates before it.
+    InTurn,
+    /// At once, because it accuses the member or cannot count on other deputies.
+    First,
+    /// At once and only for itself, because only its saved catalog has the member.
+    Restored,
+}
+
+/// Reading a large table takes long, so the result is used for a while.
+#[derive(Debug, Clone, Copy)]
+enum TargetsAge {
+    /// The table may be read again at this time.
+    Current(Instant),
+    /// A review has had to do without the table, so another one is due at this time.
+    Stale(Instant),
+}
+
+impl Default for TargetsAge {
+    fn default() -> Self {
+        Self::Current(Instant::default())
+    }
+}
+
+/// The member lacks deputies, and it is not yet this agent's turn.
+#[derive(Debug, Clone, Copy)]
+struct Vacancy {
+    since: Instant,
+    review_at: Instant,
+}
+
 /// What port checks need to know of a member.
 pub(crate) struct CheckedMember<'a> {
     pub(crate) known: MemberUpdate,
@@ -61,14 +105,8 @@ pub(crate) struct CheckedMember<'a> {
     pub(crate) until: Option<Instant>,
     /// What lookups have been told about it so far.
     pub(crate) shown: Availability,
-    /// This agent runs, and is configured to make port checks.
-    pub(crate) is_enabled: bool,
-    /// The member has proven its address to this agent.
-    pub(crate) is_proven: bool,
-    /// Only this agent's saved catalog has it.
-    pub(crate) is_restored: bool,
-    /// This agent accuses it, or cannot count on other deputies.
-    pub(crate) goes_first: bool,
+    pub(crate) candidacy: Candidacy,
+    pub(crate) precedence: Precedence,
     /// Several members are silent, so most reports may go to dead agents.
     pub(crate) is_mass_outage: bool,
     /// The network is lossy, or the host is known to run.
@@ -81,7 +119,7 @@ impl CheckedMember<'_> {
     /// The expected number of candidates that come before this agent.
     fn candidates_ahead(&self, cx: &Cx) -> f64 {
         // As large a share of the members has probed this one as this agent has probed of them.
-        let share = if self.is_proven { self.peers.answered_share() } else { 1.0 };
+        let share = if self.candidacy == Candidacy::Proven { self.peers.answered_share() } else { 1.0 };
         self.peers.alive_before(self.known.key, cx.own.key()) as f64 * share
     }
 
@@ -118,15 +156,12 @@ pub(super) struct Deputy {
     pub(super) watch: Option<RestartWatch>,
     pub(super) power: Option<PowerCheck>,
     pub(super) targets: CheckTargets,
-    /// When the member's table may be read again, and whether a review has had to do without.
-    reread_at: Instant,
-    has_stale_targets: bool,
+    targets_age: TargetsAge,
     /// This agent's entry about the member.
     pub(super) published: Option<(PortFindings, ServerFindings)>,
     /// An overdue probe, or a suspected partition, asks for a session before anybody has reported the member.
     pub(super) requested: Option<SessionPurpose>,
-    /// Since when the member has lacked deputies, and when to think about stepping in again.
-    vacancy: Option<(Instant, Instant)>,
+    vacancy: Option<Vacancy>,
     /// The member fell silent together with several others. Every agent has then tried it, so those that never reached it publish
     /// nothing. After a partition, everybody would have to pull each table with such a report.
     was_mass_outage: bool,
@@ -148,11 +183,13 @@ impl Deputy {
             && member.shown.is_live();
         self.power.take_if(|check| !is_suspect || !member.is_unchanged_since(&check.member));
         let requested = self.requested.take();
-        let vacant_since = self.vacancy.take().map_or(now, |(since, _)| since);
-        if !member.is_enabled
-            || !(member.is_proven || reports.is_reached())
-            || member.state == OwnerStatus::Gone
-        {
+        let vacant_since = self.vacancy.take().map_or(now, |vacancy| vacancy.since);
+        let may_connect = match member.candidacy {
+            Candidacy::Barred => false,
+            Candidacy::Unproven => reports.is_reached(),
+            Candidacy::Proven => true,
+        };
+        if !may_connect || member.state == OwnerStatus::Gone {
             (self.session, self.watch) = (None, None);
             return false;
         }
@@ -173,7 +210,7 @@ impl Deputy {
 
         let may_succeed = |session: &CheckSession| {
             session.purpose == SessionPurpose::Rank
-                && (!has_ranked(session)
+                && (!session.has_ranked()
                     || session.has_open_port()
                     || reports.is_reached()
                     || reports.open_ports().next().is_some())
@@ -187,11 +224,15 @@ impl Deputy {
     }
 
     fn read_targets(&mut self, member: &CheckedMember<'_>, cx: &Cx) {
-        self.has_stale_targets = cx.now < self.reread_at;
-        if !self.has_stale_targets {
-            self.targets = CheckTargets::read(&member.known, member.catalog);
-            self.reread_at = cx.now + self.targets.reusable_for();
-        }
+        self.targets_age = match self.targets_age {
+            TargetsAge::Current(until) | TargetsAge::Stale(until) if cx.now < until => {
+                TargetsAge::Stale(until)
+            }
+            TargetsAge::Current(_) | TargetsAge::Stale(_) => {
+                self.targets = CheckTargets::read(&member.known, member.catalog);
+                TargetsAge::Current(cx.now + self.targets.reusable_for())
+            }
+        };
     }
 
     fn watch_restart(
@@ -201,10 +242,11 @@ impl Deputy {
         limits: &mut DeputyLimits,
         cx: &mut Cx,
     ) -> bool {
-        let needs_watch = self.watch.is_none() && !member.is_restored && self.targets.instances > 0;
+        let needs_watch =
+            self.watch.is_none() && member.precedence != Precedence::Restored && self.targets.instances > 0;
         if needs_watch && member.candidates_ahead(cx) < DEPUTIES as f64 {
             if cx.now < vacant_since + WATCH_AFTER {
-                self.vacancy = Some((vacant_since, vacant_since + WATCH_AFTER));
+                self.vacancy = Some(Vacancy { since: vacant_since, review_at: vacant_since + WATCH_AFTER });
             } else {
                 self.watch = Some(RestartWatch::new(member.known, cx.now));
             }
@@ -223,17 +265,17 @@ impl Deputy {
         let Some(session) = &mut self.session else { return false };
         let now = cx.now;
         session.expire_waits(cx);
-        if has_ranked(session) {
+        if session.has_ranked() {
             return false;
         }
         if session.host.state == HostReach::Reached && member.state != OwnerStatus::Answers {
             reports.reached_at = Some(member.known.addr.ip());
         }
-        if now.since(session.due) >= cx.config.isolated_after() {
+        if now.since(session.due()) >= cx.config.isolated_after() {
             session.interrupt(now);
         }
         session.follow_closures(reports, now);
-        if session.attempts().is_none() && session.due <= now {
+        if session.is_check_due(now) {
             session.begin_check(&self.targets, reports, queue, now);
         }
         let is_first_contact =
@@ -273,9 +315,12 @@ impl Deputy {
         if is_off_for_good || !self.has_vacancy(reports) {
             return None;
         }
-        let candidates_ahead = if member.goes_first { 0.0 } else { member.candidates_ahead(cx) };
+        let candidates_ahead = match member.precedence {
+            Precedence::InTurn => member.candidates_ahead(cx),
+            Precedence::First | Precedence::Restored => 0.0,
+        };
         let is_early = member.state == OwnerStatus::Reported;
-        if member.is_proven
+        if member.candidacy == Candidacy::Proven
             && candidates_ahead < DEPUTIES as f64
             && (!is_early || limits.take_early(key, now))
         {
@@ -284,10 +329,10 @@ impl Deputy {
         // The candidates before this one may turn out to be dead too.
         let mut again = now + now.since(since).max(cx.config.probe_interval);
         if candidates_ahead < CANDIDATES_MAX {
-            let wait = match (member.is_proven, is_early) {
-                (false, _) => UNPROVEN_DELAY,
-                (true, true) => UNCONFIRMED_FOR,
-                (true, false) => Duration::ZERO,
+            let wait = match member.candidacy {
+                Candidacy::Barred | Candidacy::Unproven => UNPROVEN_DELAY,
+                Candidacy::Proven if is_early => UNCONFIRMED_FOR,
+                Candidacy::Proven => Duration::ZERO,
             };
             let turn = since + wait + CANDIDATE_DELAY.mul_f64((candidates_ahead / 2.0).exp2() - 1.0);
             if turn <= now {
@@ -295,7 +340,7 @@ impl Deputy {
             }
             again = again.min(turn);
         }
-        self.vacancy = Some((since, again));
+        self.vacancy = Some(Vacancy { since, review_at: again });
         let ranks = member.is_mass_outage && self.session.is_none() && reports.open_ports().next().is_none();
         (ranks && limits.queue.next_slot(now) <= now).then_some(SessionPurpose::Rank)
     }
@@ -313,7 +358,7 @@ impl Deputy {
         reports: &PortReports,
         now: Instant,
     ) -> Option<(PortFindings, ServerFindings)> {
-        if member.state == OwnerStatus::Answers || member.is_restored {
+        if member.state == OwnerStatus::Answers || member.precedence == Precedence::Restored {
             return None;
         }
         let Some(session) = &self.session else {
@@ -344,7 +389,7 @@ impl Deputy {
     pub(super) fn next(&self, cx: &Cx) -> Option<Instant> {
         let of_session = self.session.iter().flat_map(|session| {
             [
-                session.due,
+                session.due(),
                 session.began + UNCONFIRMED_FOR,
                 session.began + cx.config.probe_interval * PROBE_INTERVALS,
             ]
@@ -354,8 +399,11 @@ impl Deputy {
             self.session.as_ref().and_then(|session| Some(session.host.outage?.next_attempt)),
             self.watch.as_ref().map(RestartWatch::next),
             self.power.as_ref().and_then(|check| check.off_at),
-            self.vacancy.map(|(_, at)| at),
-            self.has_stale_targets.then_some(self.reread_at),
+            self.vacancy.map(|vacancy| vacancy.review_at),
+            match self.targets_age {
+                TargetsAge::Current(_) => None,
+                TargetsAge::Stale(until) => Some(until),
+            },
         ];
         of_session.chain(others.into_iter().flatten()).filter(|at| *at > cx.now).min()
     }
@@ -376,10 +424,6 @@ fn lacks_checkers(reports: &PortReports) -> bool {
     reports.is_reached() && reports.current().filter(|(_, by)| by.is_by_deputy()).count() < DEPUTIES
 }
 
-fn has_ranked(session: &CheckSession) -> bool {
-    session.purpose == SessionPurpose::Rank && session.attempts().is_none() && session.due > session.began
-}
-
 fn is_still_needed(
     session: &CheckSession,
     is_published: bool,
@@ -393,8 +437,7 @@ fn is_still_needed(
         OwnerStatus::Answers => return cx.now < session.began + cx.config.probe_interval * PROBE_INTERVALS,
         OwnerStatus::Reported | OwnerStatus::Unresponsive => {}
     }
-    let is_between_checks =
-        session.purpose == SessionPurpose::Vouch && session.attempts().is_none() && session.due <= cx.now;
+    let is_between_checks = session.purpose == SessionPurpose::Vouch && session.is_check_due(cx.now);
     // A session without open ports keeps them reported as closed, or waits for them to reopen.
     let holds_closures = !session.has_open_port() && (is_published || !reports.is_reached());
     if !is_between_checks || holds_closures || lacks_checkers(reports) {

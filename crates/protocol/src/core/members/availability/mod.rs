@@ -97,7 +97,7 @@ mod targets;
 #[cfg(test)]
 mod tests;
 
-pub(super) use deputy::{CheckedMember, OwnerStatus};
+pub(super) use deputy::{Candidacy, CheckedMember, OwnerStatus, Precedence};
 pub(crate) use evidence::Availability;
 pub(super) use evidence::{MemberEvidence, RestartGrace};
 pub(super) use port_checks::{HostVerdict, PortChecks};

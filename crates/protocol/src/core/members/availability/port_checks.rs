@@ -3,7 +3,7 @@
 //! Inputs only store evidence. [`PortChecks::review`] then derives everything about that member from its current state, so the
 //! order of the inputs does not matter.
 
-use super::deputy::{CheckedMember, Deputy, DeputyLimits, OwnerStatus};
+use super::deputy::{Candidacy, CheckedMember, Deputy, DeputyLimits, OwnerStatus};
 use super::evidence::Availability;
 use super::host::HostEvent;
 use super::port::{PortEvidence, PortState};
@@ -301,7 +301,7 @@ impl PortChecks {
             }
         }
         let Some(session) = &mut deputy.session else { return false };
-        cx.now.since(session.due) < cx.config.isolated_after()
+        cx.now.since(session.due()) < cx.config.isolated_after()
             && session.handle_signs(number, signs, &deputy.targets, reports, cx.now)
     }
 
@@ -364,7 +364,9 @@ impl PortChecks {
         let own = ports.deputy.published.as_ref().map(|(_, servers)| servers);
         ports.reports.update((!is_settled).then_some((epoch, incarnation)), addr.ip(), own);
         let pings = ports.deputy.review(member, &mut ports.reports, &mut self.limits, cx);
-        if member.is_proven && (ports.deputy.session.is_some() || ports.deputy.watch.is_some()) {
+        if member.candidacy == Candidacy::Proven
+            && (ports.deputy.session.is_some() || ports.deputy.watch.is_some())
+        {
             self.proven.insert(key, addr);
         }
 

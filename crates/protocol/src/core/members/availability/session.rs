@@ -43,11 +43,36 @@ pub(super) enum PortResult {
 struct RunningCheck {
     number: u64,
     began: Instant,
+    /// When the current attempt ends, or the first one begins.
+    due: Instant,
     round: u16,
     attempts: u32,
     unanswered: BTreeSet<Port>,
     /// The ports that this agent has lacked the resources to try.
     skipped: BTreeSet<Port>,
+}
+
+#[derive(Debug)]
+enum SessionPhase {
+    /// The next check begins at this time.
+    Resting(Instant),
+    Checking(RunningCheck),
+}
+
+impl SessionPhase {
+    const fn check(&self) -> Option<&RunningCheck> {
+        match self {
+            Self::Resting(_) => None,
+            Self::Checking(check) => Some(check),
+        }
+    }
+
+    const fn check_mut(&mut self) -> Option<&mut RunningCheck> {
+        match self {
+            Self::Resting(_) => None,
+            Self::Checking(check) => Some(check),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -59,15 +84,13 @@ pub(super) struct CheckSession {
     /// This agent was away lately, and may have missed a report of a closed port. Until this time, such a report ends its own
     /// checks of that port, and its signs of life do not make the host reached.
     pub(super) unsure_until: Instant,
-    /// When the running attempt ends, or the next one begins.
-    pub(super) due: Instant,
     /// The current result. A check in progress changes it only when it has found something.
     pub(super) report: Option<PortFindings>,
     pub(super) host: CheckedHost,
     ports: BTreeMap<Port, PortResult>,
     /// For each open port, with the number of the check that opened it.
     servers: BTreeMap<Port, (u64, ServerWait)>,
-    check: Option<RunningCheck>,
+    phase: SessionPhase,
     round: u16,
 }
 
@@ -83,14 +106,30 @@ impl CheckSession {
             member,
             began: now,
             unsure_until,
-            due: now,
             report: None,
             host: CheckedHost::new(now),
             ports: BTreeMap::new(),
             servers: BTreeMap::new(),
-            check: None,
+            phase: SessionPhase::Resting(now),
             round: UNREACHED_ROUND,
         }
+    }
+
+    /// When the running attempt ends, or the next one begins.
+    pub(super) const fn due(&self) -> Instant {
+        match self.phase {
+            SessionPhase::Resting(due) | SessionPhase::Checking(RunningCheck { due, .. }) => due,
+        }
+    }
+
+    pub(super) fn is_check_due(&self, now: Instant) -> bool {
+        matches!(self.phase, SessionPhase::Resting(due) if due <= now)
+    }
+
+    /// Whether the session has made the one check that ranks the host.
+    pub(super) fn has_ranked(&self) -> bool {
+        self.purpose == SessionPurpose::Rank
+            && matches!(self.phase, SessionPhase::Resting(due) if due > self.began)
     }
 
     pub(super) fn ports(&self) -> impl Iterator<Item = (Port, PortResult)> {
@@ -108,7 +147,7 @@ impl CheckSession {
     /// Whether this agent has lacked the resources to try a port.
     pub(super) fn has_skipped(&self) -> bool {
         self.ports.values().any(|state| *state == PortResult::Skipped)
-            || self.check.as_ref().is_some_and(|check| !check.skipped.is_empty())
+            || self.phase.check().is_some_and(|check| !check.skipped.is_empty())
     }
 
     /// The open ports.
@@ -139,7 +178,7 @@ impl CheckSession {
 
     /// The attempts of the running check so far.
     pub(super) fn attempts(&self) -> Option<u32> {
-        self.check.as_ref().map(|check| check.attempts)
+        self.phase.check().map(|check| check.attempts)
     }
 
     /// The round in which this deputy has found the port closed, if it has.
@@ -167,17 +206,17 @@ impl CheckSession {
         let mut has_changed = false;
         for port in self.ports.keys().copied().filter(is_closed).collect::<Vec<_>>() {
             has_changed |= self.ports.insert(port, PortResult::Closed) != Some(PortResult::Closed);
-            if let Some(check) = &mut self.check {
+            if let SessionPhase::Checking(check) = &mut self.phase {
                 check.unanswered.remove(&port);
             }
         }
         if has_changed {
             self.note_result(reports);
         }
-        let checked_in = self.check.as_ref().map_or(0, |check| check.round);
+        let checked_in = self.phase.check().map_or(0, |check| check.round);
         let is_disputed = |(port, state)| matches!(state, PortResult::Open(round) if reports.closed_in(port) > Some(round.max(checked_in)));
         if self.ports().any(is_disputed) {
-            (self.check, self.due) = (None, now);
+            self.phase = SessionPhase::Resting(now);
         }
     }
 
@@ -185,8 +224,8 @@ impl CheckSession {
     pub(super) fn interrupt(&mut self, now: Instant) {
         self.ports.retain(|_, state| *state == PortResult::Closed);
         self.servers.clear();
-        (self.check, self.report) = (None, None);
-        (self.began, self.due, self.unsure_until) = (now, now, now + CHECK_EVERY);
+        (self.phase, self.report) = (SessionPhase::Resting(now), None);
+        (self.began, self.unsure_until) = (now, now + CHECK_EVERY);
     }
 
     pub(super) fn begin_check(
@@ -201,14 +240,14 @@ impl CheckSession {
         let unanswered: BTreeSet<Port> =
             self.ports.keys().copied().filter(|port| self.may_try(*port, reports, now)).collect();
         if unanswered.is_empty() {
-            self.due = now + CHECK_EVERY;
+            self.phase = SessionPhase::Resting(now + CHECK_EVERY);
         } else {
             let (number, began) = queue.reserve(now);
             let round = reports.round().max(self.round);
-            self.due = began;
-            self.check = Some(RunningCheck {
+            self.phase = SessionPhase::Checking(RunningCheck {
                 number,
                 began,
+                due: began,
                 round,
                 attempts: 0,
                 unanswered,
@@ -226,12 +265,12 @@ impl CheckSession {
         reports: &PortReports,
         cx: &mut Cx,
     ) -> bool {
-        let Some(check) = self.check.as_mut().filter(|_| self.due <= cx.now) else { return false };
+        let Some(check) = self.phase.check_mut().filter(|check| check.due <= cx.now) else { return false };
         let is_silent = self.host.responded_at <= check.began;
         // The result of an attempt may be waiting to be read after a stall.
-        if check.attempts < ATTEMPTS + u32::from(cx.config.is_stall(cx.now.since(self.due))) {
+        if check.attempts < ATTEMPTS + u32::from(cx.config.is_stall(cx.now.since(check.due))) {
             check.attempts += 1;
-            self.due = cx.now + patience;
+            check.due = cx.now + patience;
             let (node, addr) = (self.member.key, self.member.addr.ip());
             let ports = check.unanswered.iter().copied().collect();
             cx.out.emit(Event::PortCheckDue(PortCheck { node, number: check.number, addr, ports }));
@@ -252,7 +291,7 @@ impl CheckSession {
             self.host.handle(HostEvent::Silence { first_port, has_open_port: self.has_open_port() }, cx.now);
         }
         // With a long `probe_timeout`, the attempts can outlast the period.
-        self.due = self.due.max(cx.now + CHECK_GAP);
+        self.phase = SessionPhase::Resting(self.due().max(cx.now + CHECK_GAP));
         false
     }
 
@@ -290,7 +329,7 @@ impl CheckSession {
             self.note_response(port, sign, now);
             let found = match sign {
                 PortSign::NotTried => {
-                    if let Some(check) = self.check.as_mut().filter(|check| check.number == number) {
+                    if let Some(check) = self.phase.check_mut().filter(|check| check.number == number) {
                         check.skipped.insert(port);
                     }
                     continue;
@@ -301,7 +340,7 @@ impl CheckSession {
                 PortSign::Accepted | PortSign::Alive => Some(ServerState::Alive),
                 PortSign::Unwatched => Some(ServerState::Unwatched),
             };
-            if let Some(check) = &mut self.check
+            if let SessionPhase::Checking(check) = &mut self.phase
                 && check.number == number
                 && check.unanswered.remove(&port)
             {
@@ -335,8 +374,10 @@ impl CheckSession {
             PortSign::Refused => self.host.handle(HostEvent::Refused(port), now),
             PortSign::Accepted | PortSign::Unwatched | PortSign::Alive => {
                 // The end of an outage deserves a check of all ports at once.
-                if self.host.outage.is_some() && self.check.is_none() {
-                    self.due = now;
+                if let SessionPhase::Resting(due) = &mut self.phase
+                    && self.host.outage.is_some()
+                {
+                    *due = now;
                 }
                 self.host.handle(HostEvent::Connected(port), now);
             }
@@ -345,8 +386,10 @@ impl CheckSession {
 
     fn note_result(&mut self, reports: &PortReports) {
         self.servers.retain(|port, _| matches!(self.ports.get(port), Some(PortResult::Open(_))));
-        if let Some(check) = self.check.take_if(|check| check.unanswered.is_empty()) {
-            self.due = check.began + CHECK_EVERY;
+        if let SessionPhase::Checking(check) = &self.phase
+            && check.unanswered.is_empty()
+        {
+            self.phase = SessionPhase::Resting(check.began + CHECK_EVERY);
         }
         if self.purpose == SessionPurpose::Vouch {
             let ports = || self.ports.keys().copied();

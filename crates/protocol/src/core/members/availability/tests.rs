@@ -187,7 +187,7 @@ fn checks_of_many_members_are_spaced() {
     let begin = |_| {
         let mut session = CheckSession::new(SessionPurpose::Vouch, alive(2), now, now);
         session.begin_check(&web(), &PortReports::default(), &mut queue, now);
-        session.due.since(now).as_millis()
+        session.due().since(now).as_millis()
     };
     let waits: Vec<u128> = (0..1_000).map(begin).collect();
     assert_eq!([waits[63], waits[64], waits[63 + 250]], [0, 40, 10_000]);
