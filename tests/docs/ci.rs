@@ -134,6 +134,25 @@ fn resume_skips_what_has_passed_for_the_same_files() {
 }
 
 #[test]
+fn resume_keeps_the_parts_of_a_failed_step_only_for_the_same_files() {
+    let checkout = checkout_with(
+        "step system landing a - 'test -e $STEP_PARTS/first || echo ran first; touch $STEP_PARTS/first; false'",
+    );
+    let init = "git init -q && git add . && git -c user.name=a -c user.email=a@b -c commit.gpgsign=false commit -qm a";
+    for (change, args, is_repeated) in [
+        (init, "--resume", true),
+        ("", "--resume", false),
+        ("", "system", true),
+        ("touch edited", "--resume", true),
+    ] {
+        let changed = Command::new("sh").args(["-c", change]).current_dir(&checkout).status().expect("runs");
+        assert!(changed.success());
+        let (_, output) = run_in(checkout.path(), &[args]);
+        assert_eq!(passed(&output) == ["first"], is_repeated, "{change}; {args}:\n{output}");
+    }
+}
+
+#[test]
 fn mistakes_run_nothing() {
     let cases: [(&str, &[&str], &str); 8] = [
         (STEPS, &["--resume"], "expected a Git checkout"),

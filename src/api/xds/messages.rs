@@ -2,7 +2,7 @@
 //!
 //! They are the parts of Envoy's definitions (`envoy/service/discovery/v3` and `envoy/config`) that discovery needs.
 //! A reader skips unknown fields, so a message may lack the others. A crate with all of Envoy's messages would make
-//! the first build a tenth longer. `.ci/clients/xds` compares these messages with Envoy's own definitions.
+//! the first build a tenth longer. `tests/system/xds` compares these messages with Envoy's own definitions.
 //!
 //! A choice between several fields (`oneof`) is written like a plain field, so only the chosen field is here.
 

@@ -12,7 +12,7 @@ import pytest
 
 from system.harness import PATIENCE_S, Agent, UnixConnection, poll
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.shipped]
 
 # Lets the queries begin to wait, and the previous change's gossip end.
 QUIET_S = 2

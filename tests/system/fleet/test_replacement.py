@@ -78,6 +78,7 @@ class TestSmallGroup:
 
 
 @pytest.mark.release
+@pytest.mark.shipped
 class TestLargeGroup(TestSmallGroup):
     hosts = 100
 

@@ -1,13 +1,10 @@
-"""What the page promises. The cases share one cluster, and each leaves all instances healthy.
-
-They run Nomad 1.3, or with `--set current=1` a current release.
-"""
+"""What the page promises. The cases share one cluster, and each leaves all instances healthy."""
 
 import shutil
 
 import pytest
 
-from system.harness import Network, programs
+from system.harness import Network, Sandbox, programs
 
 from .cluster import RELEASES, Cluster, install_application, wait
 from .hosts import HTTP_PORTS, SHOAL_PORT, blocks
@@ -16,15 +13,19 @@ from .load import by_dns, get, lossless
 pytestmark = pytest.mark.release
 
 
-@pytest.fixture(scope="module")
-def cluster(module_sandbox, setting):
-    release = "1.11.3" if setting("current", 0) else "1.3.14"
+@pytest.fixture(scope="module", params=["1.3.14", "1.11.3"])
+def cluster(shoal, request):
+    with Sandbox(shoal) as sandbox:
+        yield start_cluster(sandbox, request.param)
+
+
+def start_cluster(sandbox, release):
     programs.debian("dig:bind9-dnsutils", "nginx:nginx-light")
-    module_sandbox.use(programs.conda(f"nomad={release}"))
-    module_sandbox.overlay("/etc")
-    module_sandbox.tmpfs("/etc/shoal", "/srv", "/var/lib/nginx", "/var/log/nginx")
+    sandbox.use(programs.conda(f"nomad={release}"))
+    sandbox.overlay("/etc")
+    sandbox.tmpfs("/etc/shoal", "/srv", "/var/lib/nginx", "/var/log/nginx")
     install_application()
-    cluster = Cluster(Network(module_sandbox), release)
+    cluster = Cluster(Network(sandbox), release)
     cluster.wait_for_discovery()
     return cluster
 

@@ -8,6 +8,7 @@ import pytest
 
 from system.harness import Agent, poll
 
+pytestmark = [pytest.mark.release, pytest.mark.shipped]
 OLD_KERNEL = [sys.executable, str(Path(__file__).with_name("without_newer_calls.py"))]
 SO_MAX_PACING_RATE = 47
 

@@ -10,6 +10,7 @@ import pytest
 
 from system.harness import Agent, Network, hold, poll, poll_equal, programs
 
+pytestmark = pytest.mark.release
 PORT = 8080
 UDP_SERVER = f"import socket; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('', {PORT})); s.recv(1)"
 

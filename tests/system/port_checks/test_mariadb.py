@@ -2,8 +2,11 @@
 
 import shutil
 
+import pytest
+
 from system.harness import Agent, Network, Page, hold, poll, poll_equal, programs
 
+pytestmark = pytest.mark.release
 # A twentieth of the default, so that a few port checks reach it.
 ERRORS_MAX = 5
 

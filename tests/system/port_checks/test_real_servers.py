@@ -13,6 +13,7 @@ import pytest
 from system.containers.engines import Docker
 from system.harness import Agent, hold, poll, poll_equal, programs
 
+pytestmark = pytest.mark.release
 PRIMARY = "127.0.0.1"
 STANDBY = "127.0.0.2"
 PORTS = {"nginx": 8001, "postgres": 8002, "gunicorn": 8003, "docker": 8004}

@@ -12,7 +12,7 @@ import pytest
 from .datacenter import RELEASE, WORKSTATION, Datacenter, poll_slowly
 from .playbooks import Fleet, prepare_hosts
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.shipped]
 
 SSH_SERVICE = {"port": 22, "check": {"tcp": "127.0.0.1:22", "interval": "5s"}}
 SERVICES = "curl -fsS http://127.0.0.1:8500/v1/agent/services"

@@ -14,7 +14,7 @@ from system.harness import Sandbox, programs
 from .datacenter import Datacenter, poll_slowly
 from .playbooks import Fleet
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.shipped]
 
 INVENTORY = """
 shoal:

@@ -13,7 +13,7 @@ from system.harness import programs
 from .datacenter import Datacenter
 from .playbooks import Fleet
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.shipped]
 
 INVENTORY = """
 shoal:

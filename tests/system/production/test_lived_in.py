@@ -16,7 +16,7 @@ from .blocks import Block, follow, install_files
 from .datacenter import Datacenter, poll_slowly
 from .lived_in import BACKEND, DAEMONS_WORK, NAMES_WORK, attach_backend, move_in, wait_until_all_succeed
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.shipped]
 
 PRODUCTION, DNS, RENDERING, DEPLOYING, MONITORING, CONTAINERS = (
     Page.read(f"docs/{name}.md") for name in ("production", "dns", "rendering", "deploying", "monitoring", "containers")

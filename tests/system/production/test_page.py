@@ -14,7 +14,7 @@ from system.harness import ROOT, Page
 from .blocks import Block, follow
 from .datacenter import WORKSTATION, Datacenter, poll_slowly
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.shipped]
 
 PAGE = Page.read("docs/production.md").text
 SETUP_WORDS_MAX = 1000

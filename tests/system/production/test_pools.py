@@ -12,7 +12,7 @@ from .database import start_cluster, step
 from .datacenter import poll_slowly
 from .pools import CLIENTS, NEIGHBOURS, POOLED, Pools, wait_for_writes, write_times
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.shipped]
 
 DEADLINE_S = 5
 # This includes the time that the other agents need to mark a host as failed.

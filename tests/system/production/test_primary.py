@@ -17,7 +17,7 @@ from .blocks import Block, follow
 from .database import GUIDE, ConsulPair, Pair, start_cluster, step
 from .datacenter import poll_slowly
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.shipped]
 
 
 def health(host, service="pg"):

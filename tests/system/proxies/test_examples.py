@@ -9,6 +9,7 @@ import pytest
 
 from system.harness import ROOT, Agent, programs
 
+pytestmark = [pytest.mark.clients, pytest.mark.shipped]
 EXAMPLES = ROOT / "docs/examples"
 INSTANCES = 300
 # Rendering every size takes an unoptimised binary minutes, so the landing tier samples both sides of each power of two.

@@ -16,7 +16,7 @@ import pytest
 from system.harness import ROOT, poll, programs
 from system.isolation.users import PYTHON, attempt_on, client, run_on
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.shipped]
 
 HERE = Path(__file__).parent
 TEMPLATES = {"old": HERE / "baseline", "new": ROOT / "docs/examples"}

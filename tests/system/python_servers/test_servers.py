@@ -16,6 +16,7 @@ import pytest
 
 from system.harness import ROOT, Agent, concurrently, hold, poll, poll_equal, programs
 
+pytestmark = pytest.mark.release
 HERE = Path(__file__).parent
 GUNICORN = "gunicorn --bind 127.0.0.1:8000 --workers 2 shop:application"
 UWSGI = "--http-socket 127.0.0.1:8000 --processes 2 --wsgi-file shop.py --need-app --disable-logging"

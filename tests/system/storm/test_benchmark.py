@@ -3,8 +3,12 @@
 import subprocess
 import sys
 
+import pytest
+
 from system.harness import ROOT
 from system.harness.machines import tail
+
+pytestmark = [pytest.mark.release, pytest.mark.shipped]
 
 
 def test_callers_count_nothing_when_calm_and_every_kind_of_sabotage(shoal, tmp_path):

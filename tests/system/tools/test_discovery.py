@@ -10,6 +10,8 @@ from .real import WatchingTraefik
 from .scenario import TOOLS, following
 from .spring import Spring4, Spring5
 
+pytestmark = pytest.mark.release
+
 
 @pytest.mark.parametrize("has_checks", [True, False], ids=["with_checks", "without_checks"])
 def test_deployment(network, has_checks):

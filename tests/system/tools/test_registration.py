@@ -10,6 +10,7 @@ from system.harness import poll_equal, programs
 from . import registrator
 from .cluster import AGENT, AGENT_PORT, REGISTER, lone_agent, lone_consul, start_backend
 
+pytestmark = pytest.mark.release
 VAULT_VERSION = "2.0.1"
 
 

@@ -2,11 +2,15 @@
 
 import re
 
+import pytest
+
 from system.harness import ROOT, Page
 
 from . import registrator
 from .scenario import TOOLS
 from .test_registration import VAULT_VERSION
+
+pytestmark = pytest.mark.release
 
 
 def rows(heading):

@@ -24,6 +24,7 @@ from .definitions import KINDS, expect_known, fetch
 from .envoy_proxy import Load, configuration, expect_servers, listener, responders
 from .services import PORTS, Cluster, example, listens
 
+pytestmark = pytest.mark.clients
 CALL_TIMEOUT_S = 10.0
 CALLS_IN_FLIGHT = 3_000
 # Share of the calls that a server with weight 3 gets beside one with weight 1, with room for chance.

@@ -18,7 +18,7 @@ from ..common import install_consul
 from .applications import PATRONI_VENV
 from .steps import Site
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.shipped]
 
 
 @pytest.fixture(autouse=True)
