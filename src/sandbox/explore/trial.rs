@@ -158,11 +158,11 @@ async fn start<'a>(
     let mut result = Ok(());
     let is_over = async |probes: &[ProbeResult]| {
         let rows = routing(&client).await.unwrap_or_default();
+        if let Err(error) = site.check_commands() {
+            result = Err(error);
+            return true;
+        }
         let obstacle = match probes.last().map(|probe| &probe.error) {
-            _ if let Err(error) = site.check_commands() => {
-                result = Err(error);
-                return true;
-            }
             None => Some("no probe has finished".to_owned()),
             Some(Some(error)) => Some(format!("the probe fails: {error}")),
             Some(None) if rows != catalog => Some("the catalog keeps changing".to_owned()),
