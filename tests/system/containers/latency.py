@@ -4,7 +4,9 @@ A start begins with the time that Docker gives its event, and ends when the even
 instance. One thread reads all streams, and notes the time before it looks at the data.
 
 For comparison, each start is followed by a registration at the agent itself. The difference is the share of Docker and
-`shoal containers`.
+`shoal containers`. As root, for 50 agents and 100 starts:
+
+    PYTHONPATH=tests python3 -m system.containers.latency target/release/shoal 50 100
 """
 
 from __future__ import annotations

@@ -47,6 +47,7 @@ def abandon_copies(host, stages):
 @pytest.fixture(scope="module", autouse=True)
 def expiry(lan, setting):
     """Expiry is a minute of waiting, so it runs on a host of its own during the migration."""
+    # `--set removal=1` also waits the eleven minutes after which abandoned copies are removed.
     stages = [(503, 55), (404, 650)] if setting("removal", 0) else [(503, 55)]
     with ThreadPoolExecutor() as pool:
         yield pool.submit(abandon_copies, AclHost(lan), stages)
