@@ -16,7 +16,6 @@ use shoal_types::api::{
 };
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 /// A zone counts as overloaded if it has most of the calling hosts, and its instances get this many times the mean load.
 const OVERLOAD_MIN: f64 = 1.5;

@@ -18,7 +18,6 @@ use crate::doctor::keys::{key_census, key_report};
 use crate::doctor::loopback;
 use crate::doctor::offline;
 use crate::doctor::resolver::ResolverFacts;
-use crate::model::{Examination, RestartForecast};
 use crate::screen::wrap_options;
 use serde_json::{Value, json};
 use shoal_types::api::{DoctorResponse, MemberReport};

@@ -7,7 +7,7 @@ use shoal_types::api::DrainReport;
 /// The command that ends the drain.
 pub(crate) fn off_command(drain: &DrainReport) -> String {
     let service = drain.service.as_deref().map(|service| format!(" --service={}", shell_word(service)));
-    format!("shoal maintenance off --node {}{}", shell_word(drain: &DrainReport.node), service.unwrap_or_default())
+    format!("shoal maintenance off --node {}{}", shell_word(&drain.node), service.unwrap_or_default())
 }
 
 /// Who has drained it, when and why.

@@ -2,10 +2,10 @@
 
 use super::event::HistoryEvent;
 use crate::client::Endpoint;
-use crate::model::{Health, PortTrouble, ServiceHealth, ServiceLocality, shorten_output, without_passwords};
+use crate::model::{Health, PortTrouble, ServiceLocality, shorten_output, without_passwords};
 use crate::view::{Check, EventName, Instance, Node, RoutedInstance};
 use serde::{Deserialize, Serialize};
-use shoal_types::api::{HistoryEntry, PortFinding, Routing, RoutingRow, explain_exclusion};
+use shoal_types::api::{PortFinding, Routing, RoutingRow, explain_exclusion};
 
 /// Bytes of a check's output in the state of an instance. The event of the check has more.
 const DETAIL_BYTES_MAX: usize = 600;

@@ -17,6 +17,7 @@ use crate::model::{
     PackedCheck, PackedService, Version,
 };
 use crate::view::{ObservationScope, ViewBuilder};
+use shoal_types::api::HistoryEntry;
 use std::path::PathBuf;
 
 const START_MS: u64 = 1_700_000_000_000;

@@ -7,8 +7,8 @@ use super::{Client, Error, Service};
 use crate::model::CheckStatus;
 use bytes::Bytes;
 use http::Method;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 pub use shoal_types::api::{ClaimStanding, HeldId, ListedHolder};
 use std::convert::Infallible;
 use std::fmt;
@@ -64,7 +64,7 @@ pub enum ListenerOwner {
 }
 
 /// Why lookups exclude the instance, whatever the holder does.
-fn obstacle(standing: &ClaimStanding) -> Option<HeartbeatChange<'_>> {
+fn obstacle_in(standing: &ClaimStanding) -> Option<HeartbeatChange<'_>> {
     match (standing.role.as_str(), standing.receipt["Dismissed"].as_str()) {
         (_, Some("critical-too-long")) => Some(HeartbeatChange::CriticalTooLong(standing.id())),
         ("dismissed", _) => Some(HeartbeatChange::Deregistered(standing.id())),
@@ -250,7 +250,7 @@ impl Claimant {
         let mut lacks_route = false;
         loop {
             let standing = self.standing();
-            let found = standing.as_ref().and_then(obstacle);
+            let found = standing.as_ref().and_then(obstacle_in);
             let text = found.as_ref().map(ToString::to_string);
             if std::mem::replace(&mut obstacle, text) != obstacle {
                 found.into_iter().for_each(&mut report);

@@ -4,7 +4,7 @@
 //! its routes. Equal refusals share an entry. A full record drops an entry of its most frequent kind and caller, so that a
 //! scanner cannot push out the one rejected registration.
 
-use shoal_types::api::{RefusalEntry, RefusalKind, RefusalSource};
+use shoal_types::api::{RefusalEntry, RefusalSource};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -19,7 +19,8 @@ use crate::model::{
 };
 use crate::request::{HolderRefusal, HolderRequest, HolderResponse, Request, RequestError};
 use http::StatusCode;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
+use shoal_types::api::{ClaimStanding, HeldId, ListedHolder};
 use tokio::sync::oneshot;
 
 /// The body of a claim; see [`HolderClaim`].

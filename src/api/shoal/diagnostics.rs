@@ -57,7 +57,7 @@ pub(crate) async fn collect(call: Call) -> HandlerResult {
     let refusals = if call.may(Permission::Callers) { current_refusals(&call.app) } else { Vec::new() };
     json(
         &DoctorResponse {
-            examination: found,
+            examination: *found,
             certificate_defects,
             consul_servers,
             restart,

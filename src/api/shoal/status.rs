@@ -132,7 +132,7 @@ pub(crate) fn troubles(call: &Call) -> HandlerResult {
             node: node.record.name.to_string(),
             id: check.record.id().to_owned(),
             status: check.record.status(),
-            since_unix_ms: view.trouble_since(node, check)
+            since_unix_ms: view.trouble_since(node, check).unwrap_or_default()
         })
     };
     json(&bad.map(shape).collect::<Vec<_>>(), call.pretty())

@@ -28,6 +28,7 @@ use hyper::body::Incoming;
 use request::{ForwardedRequest, RequestEffect};
 use serde_json::Value;
 use server::{ConsulServer, REQUESTS_MAX, RequestPermit, WATCHES_MAX};
+use shoal_types::api::ServerDiagnosis;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

@@ -2,7 +2,7 @@ use super::super::inventory::ObjectChange;
 use super::super::objects::{KubeResource, ReceivedObject};
 use super::*;
 use crate::model::CheckStatus;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 mod changes;
 
