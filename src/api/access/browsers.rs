@@ -28,7 +28,7 @@ pub(super) fn check(policy: &AccessPolicy, peer: Caller, parts: &Parts) -> Resul
     }
     if let Some(origin) = foreign_origin(parts) {
         let (path, message) = (parts.uri.path(), "refused a change on behalf of a page from another site");
-        tracing::info!(origin, path, "{message}");
+        tracing::info!(target: "shoal::api::access::browsers", origin, path, "{message}");
         return denial(format!(
             "Permission denied: a web page of {origin:?} sent this request: expected no Origin, or this agent's own"
         ));

@@ -334,7 +334,7 @@ impl Access {
 
     fn count(&self, caller: Requester, denial: AccessDenial) -> AccessDenial {
         self.denials[denial.cause as usize].fetch_add(1, Ordering::Relaxed);
-        tracing::info!(%caller, reason = denial.text, "refused");
+        tracing::info!(target: "shoal::api::access", %caller, reason = denial.text, "refused");
         denial
     }
 
@@ -351,8 +351,12 @@ pub(crate) fn changed(caller: Requester, what: &str, id: &str) {
     let token = caller.token();
     let token = token.as_ref().map(TokenName::as_str);
     match caller.peer {
-        Caller::Unix { uid, gid, pid } => tracing::info!(uid, gid, pid, what, id, "changed over the API"),
-        Caller::Tcp(from) => tracing::info!(%from, token, what, id, "changed over the API"),
-        Caller::Unknown => tracing::info!(what, id, "changed over the API"),
+        Caller::Unix { uid, gid, pid } => {
+            tracing::info!(target: "shoal::api::access", uid, gid, pid, what, id, "changed over the API")
+        }
+        Caller::Tcp(from) => {
+            tracing::info!(target: "shoal::api::access", %from, token, what, id, "changed over the API")
+        }
+        Caller::Unknown => tracing::info!(target: "shoal::api::access", what, id, "changed over the API"),
     }
 }

@@ -51,7 +51,10 @@ impl RefusalRecord {
         if earlier.is_none() && entries.iter().filter(is_similar).count() < WARNINGS_MAX {
             let RefusalSource { caller, method, endpoint, service, status, .. } = &source;
             let message = "a request was refused or is not supported; `shoal doctor` counts further ones";
-            tracing::warn!(caller, method, endpoint, service, status, reason, "{message}");
+            tracing::warn!(
+                target: "shoal::api::call::refusals",
+                caller, method, endpoint, service, status, reason, "{message}"
+            );
         }
         if entries.len() >= ENTRIES_MAX {
             make_room(&mut entries);

@@ -44,7 +44,7 @@ impl App {
         warnings.extend(view.protection().missing_key(service.name.as_str()));
         if view.local().services.get(&service.id).is_none_or(|known| **known != *service) {
             for warning in &warnings {
-                tracing::warn!(id = %service.id, "{warning}");
+                tracing::warn!(target: "shoal::api::call::warnings", id = %service.id, "{warning}");
             }
         }
         // The node and the parser log these, because embedded nodes have no API.

@@ -198,7 +198,10 @@ async fn execute(call: &Call, what: &str, commands: Vec<LocalCommand>) -> Handle
             // Removing something that does not exist succeeds.
             Ok(()) | Err(RequestError::Local(LocalError::UnknownCheck(_))) => {}
             Err(RequestError::Local(LocalError::UnknownService(id))) => {
-                tracing::debug!(id, "the instance to deregister does not exist");
+                tracing::debug!(
+                    target: "shoal::api::consul::catalog_writes",
+                    id, "the instance to deregister does not exist"
+                );
             }
             Err(RequestError::NotKept(reason)) => warnings.push(super::local_writes::not_saved(&reason)),
             Err(error) => return Err(refused(error)),

@@ -235,12 +235,16 @@ impl<S: XdsSession> XdsClient<S> {
             RequestMeaning::Rejected(kind, reason) => {
                 self.app.xds.rejected.fetch_add(1, Ordering::Relaxed);
                 let (client, reason) = (&self.name, one_line(&reason, LOGGED_CHARS_MAX));
-                tracing::warn!(client, kind = kind.label(), reason, "a client of xDS rejected a resource");
+                tracing::warn!(
+                    target: "shoal::api::xds",
+                    client, kind = kind.label(), reason, "a client of xDS rejected a resource"
+                );
             }
             RequestMeaning::UnknownType(type_url) => {
                 if !std::mem::replace(&mut self.has_warned, true) {
                     let (client, type_url) = (&self.name, one_line(&type_url, LOGGED_CHARS_MAX));
                     tracing::warn!(
+                        target: "shoal::api::xds",
                         client,
                         type_url,
                         "a client of xDS asks for resources that this agent does not have"

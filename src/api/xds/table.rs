@@ -183,6 +183,7 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
         drop((view, further));
         if unusable != warned && unusable > 0 {
             tracing::warn!(
+                target: "shoal::api::xds::table",
                 service = &*name,
                 instances = unusable,
                 "clients of xDS cannot use instances without a port, or with a host name as their address"
