@@ -99,63 +99,21 @@
 
 #[cfg(feature = "agent")]
 pub mod agent;
-#[cfg(feature = "agent")]
-#[doc(hidden)]
-pub mod api;
-#[cfg(feature = "agent")]
-mod callers;
-#[cfg(feature = "agent")]
-#[doc(hidden)]
-pub mod cli;
 pub mod client;
-#[cfg(feature = "agent")]
-mod clusters;
-#[cfg(feature = "agent")]
-mod console;
-#[cfg(feature = "agent")]
-mod consul_config;
 #[cfg(feature = "node")]
-mod definition;
+#[doc(hidden)]
+pub mod follow;
 #[cfg(feature = "agent")]
 #[doc(hidden)]
-pub mod demo;
-#[cfg(feature = "agent")]
-#[doc(hidden)]
-pub mod dns;
-#[cfg(feature = "agent")]
-mod doctor;
-#[cfg(feature = "node")]
-mod edge;
-#[cfg(feature = "node")]
-mod follow;
-#[doc(hidden)]
-#[cfg(feature = "agent")]
 pub mod fuzzing;
-#[cfg(feature = "agent")]
-mod guests;
-#[cfg(feature = "agent")]
-mod history;
+#[cfg(feature = "node")]
+#[doc(hidden)]
+pub mod host;
 #[cfg(feature = "node")]
 pub mod node;
-#[cfg(feature = "node")]
-mod os;
 #[cfg(feature = "agent")]
-mod outbound;
-#[cfg(feature = "agent")]
-mod pools;
-#[cfg(feature = "agent")]
-mod registrar;
-#[cfg(feature = "node")]
-mod request;
-#[cfg(all(feature = "agent", target_os = "linux"))]
 #[doc(hidden)]
-pub mod sandbox;
-#[cfg(feature = "agent")]
-mod screen;
-#[cfg(feature = "node")]
-mod subnet;
-#[cfg(feature = "node")]
-pub mod testing;
+pub mod serve;
 #[cfg(test)]
 #[path = "tests/virtual_time/mod.rs"]
 mod virtual_time;
@@ -167,6 +125,9 @@ pub const VERSION: &str = env!("SHOAL_VERSION");
 pub use client::{Client, Service};
 #[cfg(feature = "node")]
 pub use node::Node;
+#[cfg(feature = "node")]
+#[doc(inline)]
+pub use node::testing;
 use shoal_protocol::wire;
 #[cfg(feature = "agent")]
 #[doc(inline)]

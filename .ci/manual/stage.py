@@ -14,7 +14,7 @@ from pathlib import Path
 
 CONTENTS = Path("docs/README.md")
 OPENING = Path("docs/index.md")
-LOGO = Path("src/api/ui/icon.svg")
+LOGO = Path("src/serve/api/ui/icon.svg")
 # The path of a relative link, without its anchor.
 LINK = re.compile(r"(?<=\]\()[^)#:\s]+(?=[)#])")
 INTRODUCTION = """\

@@ -4,7 +4,7 @@ use crate::in_process;
 use crate::owners::{Observer, Owner};
 use criterion::Criterion;
 use http_body_util::BodyExt as _;
-use shoal::dns::{Asked, Options, Reply, Responder, Transport};
+use shoal::serve::dns::{Asked, Options, Reply, Responder, Transport};
 use std::hint::black_box;
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;

@@ -2,7 +2,7 @@
 
 use clap::Parser;
 use shoal::agent::{AgentArgs, AgentConfig, Shell, Wiring};
-use shoal::api::Api;
+use shoal::serve::api::Api;
 use std::path::{Path, PathBuf};
 
 #[derive(Parser)]

@@ -1,6 +1,6 @@
 //! Keeps a listener serving while the process is out of file descriptors.
 
-use crate::pools::FairPool;
+use crate::serve::pools::FairPool;
 use futures_util::FutureExt as _;
 use nix::libc::{EMFILE, ENFILE};
 use std::io;

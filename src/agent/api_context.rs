@@ -5,11 +5,11 @@ use super::forecast::Forecaster;
 use super::logging::LogControl;
 use super::process;
 use super::program::Live;
-use crate::api::{Context, HistoryReader, Limits, StaticInfo};
-use crate::callers::CallerSurveyor;
 use crate::core::Settings;
-use crate::dns::Metrics as DnsMetrics;
 use crate::node::start::ReadyNode;
+use crate::serve::api::{Context, HistoryReader, Limits, StaticInfo};
+use crate::serve::callers::CallerSurveyor;
+use crate::serve::dns::Metrics as DnsMetrics;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 

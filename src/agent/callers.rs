@@ -1,9 +1,9 @@
 //! The agent's record of callers: restores it at the start, and saves it until the end.
 
 use super::config::AgentConfig;
-use crate::callers::{CallerFile, CallerRecorder, CallerStore, CallerSurveyor, RestoredCallers};
 use crate::node::clock;
 use crate::node::start::ReadyNode;
+use crate::serve::callers::{CallerFile, CallerRecorder, CallerStore, CallerSurveyor, RestoredCallers};
 use tokio::runtime::Handle;
 
 pub(super) struct AgentCallers {

@@ -2,7 +2,7 @@
 //!
 //! Without a limit, callers could use up the memory and the file descriptors that the agent needs to save registrations.
 
-use crate::pools::{FairPool, PoolMeters, PoolName};
+use crate::serve::pools::{FairPool, PoolMeters, PoolName};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use super::config::{AgentConfig, SettingEffect, SocketGroup};
 use super::program::Live;
 use super::reload::{self, CheckedDefinitions};
 use crate::core::{Agent, Keyring};
-use crate::edge::task;
+use crate::host::edge::task;
 use crate::model::{Instant, RestartForecast};
 use crate::node::persist::DataDir;
 use crate::node::persist::start_plan::StartPreview;

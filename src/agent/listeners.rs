@@ -115,7 +115,7 @@ impl Listeners {
         addresses: &AgentAddresses,
     ) -> Result<Self, StartError> {
         #[cfg(test)]
-        if let Some(process) = crate::edge::simulated() {
+        if let Some(process) = crate::host::edge::simulated() {
             let dns = addresses.listeners.get_key_value(&ListenerKind::Dns);
             let dns = dns
                 .map(|(kind, addr)| (*kind, ListenerSocket::Dns(DnsSockets::Simulated(process.bind(*addr)))));

@@ -5,7 +5,7 @@
 //! uid=0` must not look like a service `web` of root. Therefore the text format quotes every value that could
 //! be misread. Ordinary values are not quoted.
 
-use crate::edge::guest::GuestHost;
+use crate::host::edge::guest::GuestHost;
 use crate::model::{is_hidden, visible_json, visible_line, without_keys};
 use std::fmt;
 use tracing::field::{Field, Visit};

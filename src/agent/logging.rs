@@ -6,7 +6,7 @@
 use super::config::LogFormat;
 use super::log_fields::{SafeJson, TextFields};
 use super::log_queue::LOG_QUEUE;
-use crate::api::{LogFeed, LogStyle};
+use crate::serve::api::{LogFeed, LogStyle};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, IsTerminal, Write};
 use tracing::level_filters::LevelFilter;
@@ -20,7 +20,7 @@ use tracing_subscriber::{Registry, reload};
 
 /// Changes the log level and provides access to the log.
 #[derive(Debug, Clone)]
-pub(crate) struct LogControl {
+pub struct LogControl {
     filter: reload::Handle<EnvFilter, Registry>,
     feed: LogFeed,
 }
@@ -28,7 +28,7 @@ pub(crate) struct LogControl {
 impl LogControl {
     /// Installs a subscriber that logs to standard error. Returns `None` if the process already has a
     /// subscriber. Logging never blocks, so the caller has to drain [`LOG_QUEUE`] before the process exits.
-    pub(crate) fn install(level: &str, format: LogFormat) -> io::Result<Option<Self>> {
+    pub fn install(level: &str, format: LogFormat) -> io::Result<Option<Self>> {
         let Some(control) = Self::subscribe(level, format) else {
             return Ok(None);
         };
@@ -41,7 +41,7 @@ impl LogControl {
 
     /// Adds `last_words` to the queued log, and waits briefly until all of it is written.
     #[cfg(target_os = "linux")]
-    pub(crate) fn finish(last_words: &str) {
+    pub fn finish(last_words: &str) {
         io::Write::write_all(&mut &LOG_QUEUE, last_words.as_bytes()).ok();
         LOG_QUEUE.drain();
     }

@@ -8,7 +8,8 @@ mod addresses;
 mod api_context;
 pub(crate) mod args;
 mod callers;
-pub(crate) mod config;
+#[doc(hidden)]
+pub mod config;
 mod config_check;
 mod connections;
 mod dns;
@@ -30,6 +31,8 @@ mod shell;
 mod socket_keeper;
 mod systemd;
 mod templates;
+#[doc(hidden)]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod trial;
@@ -44,7 +47,8 @@ pub use config::{AgentConfig, ConfigFault, Origin};
 pub use config_check::{config_check, restart_check};
 pub use error::StartError;
 #[cfg(target_os = "linux")]
-pub(crate) use logging::LogControl;
+#[doc(hidden)]
+pub use logging::LogControl;
 #[doc(hidden)]
 pub use run::run;
 pub use shell::{Running, Shell, Wiring};

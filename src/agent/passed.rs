@@ -19,7 +19,7 @@ use super::dns::DnsSockets;
 use super::error::StartError;
 use super::listeners::{ListenerKind, ListenerSocket, Listeners};
 use super::unix_socket;
-use crate::os;
+use crate::host::os;
 use nix::poll::{PollFd, PollFlags, poll};
 use sd_notify::NotifyState;
 use socket2::{SockAddr, Socket, Type};

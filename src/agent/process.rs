@@ -1,7 +1,7 @@
 //! Metrics of this process, read from the system on request.
 
 use super::log_queue::LOG_QUEUE;
-use crate::os;
+use crate::host::os;
 use crate::view::Exposition;
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use nix::sys::time::TimeVal;

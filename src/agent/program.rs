@@ -9,17 +9,17 @@ use super::reload;
 use super::servers::Servers;
 use super::systemd::Watchdog;
 use super::templates::Templates;
-use crate::api::ReloadedParts;
-use crate::api::access::Access;
 use crate::core::Agent;
 use crate::core::callers::CallerExchange;
-use crate::edge::task;
-use crate::history::History;
+use crate::host::edge::task;
 use crate::model::Instant;
 use crate::node::host::advertise_metrics;
+use crate::node::request::{Reply, Request, RequestError};
 use crate::node::start::ReadyNode;
 use crate::node::{NodeProgram, StepScope, Steps};
-use crate::request::{Reply, Request, RequestError};
+use crate::serve::api::ReloadedParts;
+use crate::serve::api::access::Access;
+use crate::serve::history::History;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -131,7 +131,7 @@ impl NodeProgram for AgentProgram {
     }
 
     fn reload(&mut self, reply: Reply<()>) {
-        crate::outbound::expire_cached_files();
+        crate::host::outbound::expire_cached_files();
         let reloader = self.reloader.clone();
         self.runtime.spawn(task::inherit(async move {
             let result = match reloader.run().await {

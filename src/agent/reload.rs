@@ -9,8 +9,8 @@ use super::config::{AgentConfig, Definitions, REQUIRE_TOKEN, Remark, SettingEffe
 use super::program::Live;
 use crate::core::{Agent, local};
 use crate::model::{InstanceId, Instant, LocalCommand, LocalError, LocalState, PreparedQuery};
+use crate::node::request::RequestError;
 use crate::node::{keys, warn_of_loopback};
-use crate::request::RequestError;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

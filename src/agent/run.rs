@@ -17,10 +17,10 @@ use super::logging::LogControl;
 use super::passed::PassedSockets;
 use super::shell::{Running, Shell, Wiring};
 use super::systemd::notify;
-use crate::edge::task;
+use crate::host::edge::task;
 use crate::model::{abridged, visible, without_keys};
 use crate::node::Ended;
-use crate::request::{Request, RequestError};
+use crate::node::request::{Request, RequestError};
 use sd_notify::NotifyState;
 use std::convert::Infallible;
 use std::io::Write;
@@ -210,7 +210,7 @@ async fn reap_orphans() -> Infallible {
         && let Ok(mut children) = signal(SignalKind::child())
     {
         loop {
-            crate::os::reap_children_of_thread();
+            crate::host::os::reap_children_of_thread();
             children.recv().await;
         }
     }

@@ -15,14 +15,14 @@ use super::passed::PassedSockets;
 use super::program::{AgentProgram, Live};
 use super::reload;
 use super::servers::Servers;
-use crate::api::Api;
-use crate::dns::Metrics as DnsMetrics;
-use crate::edge::task;
+use crate::host::edge::task;
 use crate::model::NodeName;
 use crate::node::host::advertise_metrics;
+use crate::node::request::Request;
 use crate::node::start::{self, BoundNode, NodeSetup, ReadyNode};
 use crate::node::{Ended, Interference};
-use crate::request::Request;
+use crate::serve::api::Api;
+use crate::serve::dns::Metrics as DnsMetrics;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -199,7 +199,7 @@ impl Running {
     }
 
     /// Sends requests to the driver loop. The channel is closed once the agent has ended.
-    pub(crate) const fn requests(&self) -> &mpsc::Sender<Request> {
+    pub const fn requests(&self) -> &mpsc::Sender<Request> {
         &self.node.requests
     }
 

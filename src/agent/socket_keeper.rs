@@ -7,7 +7,7 @@ use super::config::{AgentConfig, SocketGroup};
 use super::error::StartError;
 use super::http::ServeUnix;
 use super::unix_socket::{self, SocketFile};
-use crate::edge::task;
+use crate::host::edge::task;
 use std::fs::{self, DirBuilder, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt as _;

@@ -6,8 +6,8 @@
 //! others, and is started again. Errors are logged and counted, and the last good file stays.
 
 use crate::client::{Client, Error};
-use crate::edge::task::{self, TaskThread};
 use crate::follow::render::{self, RenderPlan, RenderReporter};
+use crate::host::edge::task::{self, TaskThread};
 use crate::view::Exposition;
 use nix::sys::signal::Signal;
 use std::path::{Path, PathBuf};
@@ -321,7 +321,7 @@ async fn run_entry(
 ) -> Result<render::RenderEnd, Error> {
     let client = Client::connect(&socket)?;
     #[cfg(test)]
-    let client = match crate::edge::simulated() {
+    let client = match crate::host::edge::simulated() {
         Some(_) => client.with_dialer(crate::virtual_time::dial_own_agent),
         None => client,
     };

@@ -5,7 +5,7 @@
 
 use super::config::SocketGroup;
 use super::error::StartError;
-use crate::edge::disk::NO_WAITING;
+use crate::host::edge::disk::NO_WAITING;
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::fs::{DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io;

@@ -18,11 +18,10 @@
 //! ```
 
 #[cfg(test)]
-pub(crate) mod testing;
-#[cfg(test)]
 mod tests;
 
-pub(crate) use shoal_client::internal::{
+#[doc(hidden)]
+pub use shoal_client::internal::{
     ClaimPhase, ClaimStanding, ClaimTerms, Claimant, HeldId, ListenerOwner, LookupPurpose, registration_body,
 };
 #[doc(inline)]

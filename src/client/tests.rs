@@ -1,5 +1,5 @@
-use super::testing::{Script, TestAgent};
 use super::*;
+use crate::agent::testing::{Script, TestAgent};
 use crate::model::{CheckStatus, MemberStatus};
 use std::time::Duration;
 

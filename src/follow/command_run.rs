@@ -3,7 +3,7 @@
 //! Each command runs as `/bin/sh -c` in its own process group, so that a signal reaches every process it
 //! started. The callers decide when to run a command and what a failure means.
 
-use crate::edge::task;
+use crate::host::edge::task;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use std::ffi::OsStr;
@@ -53,13 +53,13 @@ impl CommandCapture {
 }
 
 /// A shell command, ready to run.
-pub(crate) struct ShellCommand {
+pub struct ShellCommand {
     command: Command,
     capture: Option<CommandCapture>,
 }
 
 impl ShellCommand {
-    pub(crate) fn new(line: &str) -> Self {
+    pub fn new(line: &str) -> Self {
         let mut command = Command::new("/bin/sh");
         command.arg("-c").arg(line).process_group(0);
         Self { command, capture: None }
@@ -71,7 +71,7 @@ impl ShellCommand {
     }
 
     /// Sets a variable of its environment, or removes it.
-    pub(crate) fn env(mut self, name: &str, value: Option<impl AsRef<OsStr>>) -> Self {
+    pub fn env(mut self, name: &str, value: Option<impl AsRef<OsStr>>) -> Self {
         match value {
             Some(value) => self.command.env(name, value),
             None => self.command.env_remove(name),
@@ -80,7 +80,7 @@ impl ShellCommand {
     }
 
     /// Starts it with `input` on its standard input.
-    pub(crate) fn start(mut self, input: Vec<u8>) -> io::Result<CommandRun> {
+    pub fn start(mut self, input: Vec<u8>) -> io::Result<CommandRun> {
         let reading = match self.capture.take() {
             Some(capture) => {
                 let (reader, writer) = io::pipe()?;
@@ -103,7 +103,7 @@ impl ShellCommand {
 }
 
 /// A running command. Dropping this value does not end the command.
-pub(crate) struct CommandRun {
+pub struct CommandRun {
     child: Child,
     feeding: JoinHandle<()>,
     reading: Option<JoinHandle<()>>,
@@ -111,7 +111,7 @@ pub(crate) struct CommandRun {
 
 impl CommandRun {
     /// Waits until it ends. Dropping the future loses nothing.
-    pub(crate) async fn ended(&mut self) -> io::Result<ExitStatus> {
+    pub async fn ended(&mut self) -> io::Result<ExitStatus> {
         self.child.wait().await
     }
 
@@ -123,7 +123,7 @@ impl CommandRun {
     }
 
     /// Sends `signal` to all processes of the command that still run.
-    pub(crate) fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         // Without a process id the command has been waited for, and the kernel may have reused the number.
         if let Some(group) = self.child.id().and_then(|id| i32::try_from(id).ok()) {
             // This fails if the command has just ended. Then its exit status comes next.
@@ -196,7 +196,7 @@ impl Attention {
     /// In any case this returns only after the command has ended.
     pub(crate) async fn run(&mut self, command: ShellCommand, within: Duration) -> io::Result<RunEnd> {
         #[cfg(test)]
-        if let Some(process) = crate::edge::simulated() {
+        if let Some(process) = crate::host::edge::simulated() {
             return Ok(self.or_stopped(process.reload_proxy()).await.map_or(RunEnd::Stopped, RunEnd::Ended));
         }
         let mut run = command.start(Vec::new())?;

@@ -9,7 +9,7 @@ const WAIT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Decides when to act on changes.
 #[derive(Debug)]
-pub(crate) struct Debounce {
+pub struct Debounce {
     quiet: Duration,
     wait_max: Duration,
     waiting: Option<PendingBurst>,
@@ -24,12 +24,12 @@ struct PendingBurst {
 
 impl Debounce {
     /// Ready when nothing changed for `quiet`, and at the latest `wait_max` after the first change.
-    pub(crate) fn new(quiet: Duration, wait_max: Duration) -> Self {
+    pub fn new(quiet: Duration, wait_max: Duration) -> Self {
         Self { quiet: quiet.min(WAIT_MAX), wait_max: wait_max.min(WAIT_MAX), waiting: None }
     }
 
     /// Records a change.
-    pub(crate) fn touch(&mut self) {
+    pub fn touch(&mut self) {
         let now = Instant::now();
         let at_the_latest = self.waiting.map_or(now + self.wait_max, |waiting| waiting.at_the_latest);
         self.waiting = Some(PendingBurst { until: at_the_latest.min(now + self.quiet), at_the_latest });
@@ -41,12 +41,12 @@ impl Debounce {
     }
 
     /// Resets the state when the changes so far are acted on.
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.waiting = None;
     }
 
     /// Completes when it is time to act, and never if nothing changed. Dropping the future loses nothing.
-    pub(crate) async fn ready(&self) {
+    pub async fn ready(&self) {
         match self.waiting {
             Some(waiting) => sleep_until(waiting.until).await,
             None => pending().await,

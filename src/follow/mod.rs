@@ -5,9 +5,9 @@
 //! [`crate::client`]. They print nothing: the `shoal` command prints what they report, and the agent logs it.
 
 #[cfg(feature = "agent")]
-pub(crate) mod command_run;
+pub mod command_run;
 #[cfg(feature = "agent")]
-pub(crate) mod debounce;
-pub(crate) mod exit;
+pub mod debounce;
+pub mod exit;
 #[cfg(feature = "agent")]
-pub(crate) mod render;
+pub mod render;

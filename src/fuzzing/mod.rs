@@ -11,8 +11,10 @@ mod stateful;
 pub use stateful::agent;
 
 use crate::core::{Agent, Config, Identity, Settings};
+use crate::host::os;
 use crate::model::{Generation, Instant, LocalState, NodeId, NodeName};
-use crate::{agent as shell, api, dns, follow, node, os, wire};
+use crate::serve::{api, dns};
+use crate::{agent as shell, follow, node, wire};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 

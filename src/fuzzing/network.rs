@@ -1,6 +1,6 @@
 //! Properties that must hold for any text that names a network.
 
-use crate::subnet::Subnet;
+use crate::host::subnet::Subnet;
 
 /// Checks that an accepted network has the form in which callers' addresses are compared, and survives being written to a file.
 pub(super) fn trusted(text: &str) {

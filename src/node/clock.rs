@@ -3,7 +3,7 @@
 //! The protocol uses the monotonic clock, in nanoseconds since the start. The wall clock is only used for
 //! generations and for times in files.
 
-use crate::edge;
+use crate::host::edge;
 use crate::model::Instant;
 use std::time::Duration;
 

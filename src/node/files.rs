@@ -4,9 +4,9 @@
 //! configuration file, the agent would hang without a message. The functions of this module return an error
 //! instead.
 
-use crate::edge::disk::NO_WAITING;
+use crate::host::edge::disk::NO_WAITING;
+use crate::host::os::shell_word;
 use crate::model::read_text;
-use crate::os::shell_word;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::unistd::{Uid, User};
 use std::fs::{File, Metadata, OpenOptions};
@@ -23,7 +23,7 @@ const PIPE_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Reads a text file of at most `bytes_max` bytes that the user has named. It may be a pipe, as in
 /// `--key-file <(decrypt keys)`.
-pub(crate) fn read_input(path: &Path, bytes_max: usize) -> io::Result<(Metadata, String)> {
+pub fn read_input(path: &Path, bytes_max: usize) -> io::Result<(Metadata, String)> {
     read_within(path, bytes_max, PIPE_PATIENCE).map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => {
             io::Error::new(error.kind(), format!("{error}{}", explain_denial(path).unwrap_or_default()))
@@ -150,14 +150,14 @@ mod tests {
         let error = read_within(&path, 100, SOON).expect_err("nobody writes").to_string();
         assert!(error.contains("named pipe without a writer"), "{error}");
         assert!(
-            crate::edge::disk::disk()
+            crate::host::edge::disk::disk()
                 .open_regular(&path)
                 .expect_err("no file")
                 .to_string()
                 .contains("a named pipe, expected a regular file")
         );
         assert!(
-            crate::edge::disk::disk()
+            crate::host::edge::disk::disk()
                 .open_regular(dir.path())
                 .expect_err("no file")
                 .to_string()

@@ -7,9 +7,9 @@
 use super::files;
 use crate::core::start::{StartDecision, StartNote};
 use crate::core::{MissingKey, RotationObstacle};
+use crate::host::os::shell_word;
 use crate::model::protection::ServiceKey;
 use crate::model::{KEY_WANT, KEYS_MAX, KeyId, KeyMaterial, KeyringError, NodeName};
-use crate::os::shell_word;
 use crate::view::KeyWarning;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

@@ -17,25 +17,33 @@
 
 pub(crate) mod checks;
 pub(crate) mod clock;
+#[doc(hidden)]
+pub mod definition;
 mod driver;
 pub(crate) mod embed;
 mod error;
-pub(crate) mod files;
-pub(crate) mod host;
+#[doc(hidden)]
+pub mod files;
+#[doc(hidden)]
+pub mod host;
 pub(crate) mod joining;
 pub(crate) mod keys;
 pub(crate) mod links;
-pub(crate) mod net;
+#[doc(hidden)]
+pub mod net;
 pub(crate) mod persist;
 mod port_checks;
 mod program;
 mod reporting;
+pub(crate) mod request;
 pub(crate) mod rules;
 mod subprocess;
+#[doc(hidden)]
+pub mod testing;
 mod user_events;
 
 pub use crate::client::{CheckSpec, Endpoint, Health, Service};
-pub use crate::request::RequestError;
+pub use crate::node::request::RequestError;
 pub use driver::Ended;
 pub(crate) use driver::{CheckRules, StepScope, Steps, start};
 pub use embed::{

@@ -1,9 +1,9 @@
 //! Connects to the ports of a node whose agent does not answer. See `core::members::availability` for when and why.
 
 use crate::core::PortCheck;
-use crate::edge::{self, AwaitGreeting, Knock, task};
+use crate::host::edge::{self, AwaitGreeting, Knock, task};
+use crate::host::os::shortage;
 use crate::model::{NodeKey, Port, PortSign};
-use crate::os::shortage;
 use nix::sys::resource::{Resource, getrlimit};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;

@@ -3,7 +3,7 @@
 use crate::core::Agent;
 use crate::core::callers::CallerExchange;
 use crate::model::Instant;
-use crate::request::{Reply, RequestError};
+use crate::node::request::{Reply, RequestError};
 use std::net::SocketAddr;
 
 /// What a program does in the loop of its node, alongside the protocol. The loop waits for these calls, so they

@@ -335,7 +335,7 @@ fn refuses_more_than_4_concurrent_diagnostics() {
 #[test]
 fn findings_match_the_sections_of_the_doctor_page() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let source = fs::read_to_string(root.join("src/doctor/names.rs")).expect("is there");
+    let source = fs::read_to_string(root.join("src/bin/shoal/doctor/names.rs")).expect("is there");
     let pattern = regex::Regex::new(r#"(?m)^    \w+ = "(\w+)","#).expect("is one");
     let mut names: Vec<_> = pattern.captures_iter(&source).map(|found| found[1].to_owned()).collect();
     names.sort();

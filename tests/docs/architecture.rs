@@ -4,139 +4,37 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Every module with the modules that it may use.
+/// Every module with the modules that it may use. The binary's modules may also use the whole library, except `core`.
 const LAYERS: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("wire", &["model"]),
     ("core", &["model", "wire"]),
     ("view", &["model"]),
-    ("definition", &["model"]),
-    ("consul_config", &["model", "definition", "node", "os", "outbound", "subnet"]),
-    ("os", &[]),
-    ("subnet", &[]),
-    ("edge", &["os"]),
-    ("outbound", &["model", "edge", "os"]),
-    ("pools", &["view"]),
-    ("request", &["model", "view"]),
-    ("clusters", &["model", "view", "request"]),
     ("links", &["model", "wire", "core", "view"]),
-    (
-        "api",
-        &[
-            "edge",
-            "model",
-            "wire",
-            "view",
-            "definition",
-            "request",
-            "clusters",
-            "outbound",
-            "history",
-            "callers",
-            "subnet",
-            "pools",
-            "responses",
-            "os",
-            "console",
-        ],
-    ),
-    ("callers", &["edge", "model", "core", "view", "request", "node", "os", "console"]),
-    ("history", &["edge", "model", "view", "request", "client", "node", "os"]),
     ("mirror", &["model", "wire", "core", "view"]),
-    ("responses", &["model", "history", "os"]),
     ("sim", &[]),
     ("client", &["model"]),
-    ("follow", &["edge", "model", "client", "os"]),
-    ("screen", &["model"]),
-    ("console", &["model", "client"]),
-    ("registrar", &["model", "definition", "client", "console", "os", "outbound"]),
-    ("doctor", &["edge", "model", "view", "responses", "client", "console", "os"]),
-    (
-        "cli",
-        &[
-            "model",
-            "client",
-            "console",
-            "registrar",
-            "consul_config",
-            "doctor",
-            "follow",
-            "sim",
-            "screen",
-            "responses",
-            "os",
-            "outbound",
-            "history",
-            "callers",
-            "subnet",
-        ],
-    ),
-    ("dns", &["model", "view"]),
-    (
-        "node",
-        &[
-            "edge",
-            "outbound",
-            "model",
-            "wire",
-            "core",
-            "view",
-            "mirror",
-            "links",
-            "definition",
-            "request",
-            "client",
-            "follow",
-            "os",
-            "subnet",
-        ],
-    ),
-    ("testing", &["core", "node"]),
-    (
-        "agent",
-        &[
-            "responses",
-            "edge",
-            "model",
-            "core",
-            "view",
-            "api",
-            "dns",
-            "client",
-            "follow",
-            "definition",
-            "consul_config",
-            "request",
-            "clusters",
-            "node",
-            "os",
-            "outbound",
-            "history",
-            "callers",
-            "subnet",
-            "pools",
-        ],
-    ),
-    ("guests", &["api", "agent", "testing"]),
-    (
-        "sandbox",
-        &[
-            "edge",
-            "model",
-            "client",
-            "console",
-            "agent",
-            "guests",
-            "history",
-            "node",
-            "os",
-            "responses",
-            "testing",
-            "view",
-        ],
-    ),
-    ("demo", &["guests", "model", "api", "client", "agent", "screen", "testing", "responses"]),
-    ("fuzzing", &["model", "wire", "core", "api", "dns", "agent", "follow", "node", "os", "subnet"]),
+    ("host", &["model"]),
+    ("follow", &["model", "client", "host"]),
+    ("node", &["model", "wire", "core", "view", "mirror", "links", "client", "host", "follow"]),
+    ("serve", &["model", "wire", "core", "view", "client", "host", "node"]),
+    ("agent", &["model", "core", "view", "client", "host", "follow", "node", "serve"]),
+    ("fuzzing", &["model", "wire", "core", "host", "follow", "node", "serve", "agent"]),
+    ("screen", &[]),
+    ("console", &[]),
+    ("consul_config", &[]),
+    ("guests", &[]),
+    ("registrar", &["console"]),
+    ("doctor", &["console"]),
+    ("cli", &["console", "registrar", "consul_config", "doctor", "screen"]),
+    ("sandbox", &["console", "guests"]),
+    ("demo", &["guests", "screen"]),
+];
+
+/// The order inside two folders. Each module may use only later ones.
+const INNER_LAYERS: &[(&str, &[&str])] = &[
+    ("serve", &["api", "dns", "callers", "history", "pools", "clusters", "suggest"]),
+    ("host", &["outbound", "edge", "os", "subnet"]),
 ];
 
 /// Libraries with the prefix that stands before their paths here. Each of the others holds modules of [`LAYERS`].
@@ -153,7 +51,7 @@ const LIBRARIES: &[(&str, &str)] = &[
 const WITHOUT_LAYERS: &[&str] = &["lib", "main", "sim", "types", "shoal-client"];
 
 /// Modules without side effects.
-const PURE: &[&str] = &["model/", "wire/", "core/", "links/", "dns/", "sim/", "types/"];
+const PURE: &[&str] = &["model/", "wire/", "core/", "links/", "serve/dns/", "sim/", "types/"];
 /// Names that these modules may not use.
 const SIDE_EFFECTS: &[&str] = &[
     "tokio",
@@ -178,9 +76,9 @@ const SIDE_EFFECTS: &[&str] = &[
 /// Libraries that may be used only in these places.
 const ONLY_IN: &[(&str, &[&str])] = &[
     ("foca", &["core/members/swim/adapter/"]),
-    ("bincode", &["wire/codec.rs", "node/persist/", "history/format.rs"]),
-    ("axum", &["api/", "agent/", "sandbox/", "main.rs"]),
-    ("domain", &["dns/"]),
+    ("bincode", &["wire/codec.rs", "node/persist/", "serve/history/format.rs"]),
+    ("axum", &["serve/api/", "agent/", "sandbox/", "main.rs"]),
+    ("domain", &["serve/dns/"]),
     (
         "clap",
         &[
@@ -202,39 +100,39 @@ const ONLY_IN: &[(&str, &[&str])] = &[
         "rustls",
         &[
             "agent/http/tls.rs",
-            "outbound/identity.rs",
+            "host/outbound/identity.rs",
             "node/checks/tls.rs",
-            "outbound/tls.rs",
-            "outbound/trust.rs",
-            "outbound/certificate.rs",
-            "os/",
+            "host/outbound/tls.rs",
+            "host/outbound/trust.rs",
+            "host/outbound/certificate.rs",
+            "host/os/",
         ],
     ),
-    ("tokio_rustls", &["agent/http/tls.rs", "node/checks/tls.rs", "outbound/tls.rs"]),
-    ("rustls_native_certs", &["os/"]),
-    ("x509_parser", &["outbound/certificate.rs"]),
+    ("tokio_rustls", &["agent/http/tls.rs", "node/checks/tls.rs", "host/outbound/tls.rs"]),
+    ("rustls_native_certs", &["host/os/"]),
+    ("x509_parser", &["host/outbound/certificate.rs"]),
     ("h2", &["node/checks/h2ping.rs"]),
-    ("tonic", &["node/checks/grpc.rs", "api/xds/"]),
-    ("tonic_prost", &["api/xds/"]),
-    ("prost", &["api/xds/"]),
+    ("tonic", &["node/checks/grpc.rs", "serve/api/xds/"]),
+    ("tonic_prost", &["serve/api/xds/"]),
+    ("prost", &["serve/api/xds/"]),
     ("tonic_health", &["node/checks/grpc.rs"]),
-    ("tower", &["node/checks/grpc.rs", "outbound/pool.rs", "api/xds/"]),
-    ("base64", &["node/checks/http/", "api/consul/event.rs", "types/key.rs"]),
+    ("tower", &["node/checks/grpc.rs", "host/outbound/pool.rs", "serve/api/xds/"]),
+    ("base64", &["node/checks/http/", "serve/api/consul/event.rs", "types/key.rs"]),
     (
         "aws_lc_rs",
         &[
             "agent/http/tls.rs",
             "model/protection.rs",
             "node/checks/tls.rs",
-            "outbound/tls.rs",
-            "outbound/trust.rs",
+            "host/outbound/tls.rs",
+            "host/outbound/trust.rs",
             "types/key.rs",
             "wire/signature.rs",
             "wire/seal.rs",
         ],
     ),
     ("shoal_client", &["client/", "sandbox/mod.rs", "sandbox/explore/site.rs"]),
-    ("subtle", &["api/access/", "sandbox/control.rs"]),
+    ("subtle", &["serve/api/access/", "sandbox/control.rs"]),
 ];
 
 fn sources(dir: &Path, out: &mut Vec<PathBuf>) {
@@ -276,6 +174,7 @@ fn code_in(directory: &str) -> Vec<(String, String)> {
             let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
             let lines: Vec<&str> = text.lines().map(|l| l.split("//").next().unwrap_or_default()).collect();
             let inside = path.strip_prefix(&root).expect("it was found there");
+            let inside = inside.strip_prefix("bin/shoal").unwrap_or(inside);
             (inside.to_string_lossy().into_owned(), lines.join("\n"))
         })
         .collect()
@@ -313,6 +212,18 @@ fn modules_use_only_the_modules_below_them() {
                 wrong.push(format!("{file} names crate::{other}"));
             }
         }
+        if !allowed.contains(&"core") && names(&code, "shoal_protocol::core") {
+            wrong.push(format!("{file} names the core"));
+        }
+        for (folder, order) in INNER_LAYERS {
+            let inner = file.strip_prefix(&format!("{folder}/")).map(module_of);
+            let position = order.iter().position(|name| Some(*name) == inner).unwrap_or(0);
+            for earlier in &order[..position] {
+                if names(&code, &format!("crate::{folder}::{earlier}")) {
+                    wrong.push(format!("{file} names {earlier}"));
+                }
+            }
+        }
     }
     assert!(wrong.is_empty(), "modules that use a module above them:\n{}", wrong.join("\n"));
 }
@@ -323,7 +234,7 @@ const API_FOLDERS: [&str; 8] = ["pipeline", "xds", "ui", "shoal", "consul", "rea
 #[test]
 fn api_folders_use_only_later_ones() {
     let mut wrong = Vec::new();
-    for (file, code) in code_in("src/api") {
+    for (file, code) in code_in("src/serve/api") {
         let Some(position) = API_FOLDERS.iter().position(|folder| *folder == module_of(&file)) else {
             assert!(["mod.rs", "fuzzing.rs"].contains(&file.as_str()), "{file} is in no folder");
             continue;

@@ -188,7 +188,7 @@ fn properties(schema: &Value, out: &mut BTreeSet<String>) {
 
 #[test]
 fn api_page_names_every_path_parameter_and_field() {
-    let api: Value = serde_json::from_str(&read("src/api/openapi.json")).expect("is JSON");
+    let api: Value = serde_json::from_str(&read("src/serve/api/openapi.json")).expect("is JSON");
     let page = read("docs/api.md");
     let endpoints = sections(&page, 3);
     let shapes = sections(&page, 4);

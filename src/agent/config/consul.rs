@@ -2,9 +2,9 @@
 
 use super::tokens::read_token;
 use super::{ConfigFault, RawConfig, Remark};
-use crate::api::ConsulServers;
-use crate::api::access::Token;
-use crate::outbound::{CertificateRole, OwnCertificate, ServerUrl, TlsFiles, TlsSettings};
+use crate::host::outbound::{CertificateRole, OwnCertificate, ServerUrl, TlsFiles, TlsSettings};
+use crate::serve::api::ConsulServers;
+use crate::serve::api::access::Token;
 use std::path::{Path, PathBuf};
 
 /// A request may try each of them.

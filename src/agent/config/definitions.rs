@@ -1,20 +1,20 @@
 //! Definitions of services and checks in configuration files.
 //!
 //! Each definition keeps its file and line for error messages. No two definitions may have the same id.
-//! [`crate::definition`] defines the format of a definition.
+//! [`crate::node::definition`] defines the format of a definition.
 
 use super::raw::{Origin, RawConfig, known, parse};
 use super::remark::Remark;
 use super::sources::Language;
 use super::{AgentConfig, ConfigFault, syntax};
-use crate::definition::file::{self, Notation, ParsedDefinition, Refusal};
-use crate::definition::hcl;
-use crate::definition::json::{Json, JsonKey};
-use crate::definition::lines::LineIndex;
 use crate::model::{
     Alias, CheckDefinition, CheckId, CheckKind, CheckStatus, EntryKey, FileDefinitions, InstanceId,
     LocalError, ServiceDefinition, fault_in_dns,
 };
+use crate::node::definition::file::{self, Notation, ParsedDefinition, Refusal};
+use crate::node::definition::hcl;
+use crate::node::definition::json::{Json, JsonKey};
+use crate::node::definition::lines::LineIndex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -79,7 +79,7 @@ impl Definitions {
                     {
                         let text = &mut refusal.remark.text;
                         text.truncate(
-                            text.rfind(crate::definition::notations::KEY_LIST).unwrap_or(text.len()),
+                            text.rfind(crate::node::definition::notations::KEY_LIST).unwrap_or(text.len()),
                         );
                         text.push_str(" (a setting of the agent: put settings above all tables)");
                     }

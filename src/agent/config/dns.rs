@@ -1,8 +1,8 @@
 //! The configuration of the DNS server.
 
 use super::{ConfigFault, Place, RawConfig, address};
-use crate::dns::{Options, ServiceTtl, Soa, Zone};
 use crate::model::{DURATION_WANT, parse_duration};
+use crate::serve::dns::{Options, ServiceTtl, Soa, Zone};
 use std::net::SocketAddr;
 use std::time::Duration;
 

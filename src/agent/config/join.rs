@@ -1,7 +1,7 @@
 //! The setting `join`: addresses of agents, and programs that print such addresses (`exec=PROGRAM ARGS`).
 
+use super::cloud_providers;
 use super::{AgentConfig, ConfigFault, GOSSIP_PORT, JoinAddress, RawConfig, Remark};
-use crate::consul_config::cloud_providers;
 use crate::node::joining::join_program::JoinProgram;
 use crate::node::net::address::is_program_line;
 use nix::unistd::{AccessFlags, access};

@@ -3,10 +3,10 @@
 
 use super::table::word;
 use super::{AgentConfig, GOSSIP_PORT, JoinAddress, PROFILES, Profile};
+use crate::host::os::shell_word;
 use crate::node::host;
 use crate::node::net::place::Which;
 use crate::node::persist::DataDir;
-use crate::os::shell_word;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 

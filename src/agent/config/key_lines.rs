@@ -1,7 +1,7 @@
 //! The lines of the keys inside a table, so that an error names the line of its key and not that of the table.
 
 use super::Origin;
-use crate::definition::lines::LineIndex;
+use crate::node::definition::lines::LineIndex;
 use std::collections::BTreeMap;
 use toml::de::DeValue;
 

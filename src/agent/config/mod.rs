@@ -5,6 +5,7 @@
 //! here.
 
 mod access;
+pub mod cloud_providers;
 mod consul;
 mod definitions;
 mod digests;
@@ -51,7 +52,6 @@ pub(crate) use remark::Remark;
 
 use super::args::AgentArgs;
 use super::listeners::ListenerKind;
-use crate::api::WatchedCertificates;
 use crate::core::{Config, Settings};
 use crate::follow::render::RenderPlan;
 use crate::model::{KeyMaterial, NodeName, OnAgentFailure, PreparedQuery};
@@ -60,6 +60,7 @@ use crate::node::keys::{self, KeyFileError};
 use crate::node::persist::DataDir;
 use crate::node::rules::{CLUSTER, CLUSTER_WANT, check_advertise, check_tag, is_cluster};
 use crate::node::{files, net::address};
+use crate::serve::api::WatchedCertificates;
 use crate::view::{PreferenceSettings, WITHDRAW_MAX};
 use access::AccessConfig;
 pub(super) use definitions::{Definitions, definitions_in};
@@ -114,7 +115,7 @@ const PACKAGE_DIR: &str = "/etc/shoal";
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LogFormat {
+pub enum LogFormat {
     /// Text for people.
     Text,
     /// One JSON object per line.
@@ -378,7 +379,7 @@ impl AgentConfig {
     }
 
     /// This node's name.
-    pub(crate) const fn node(&self) -> &NodeName {
+    pub const fn node(&self) -> &NodeName {
         &self.node
     }
     /// The name of the cluster.
@@ -455,7 +456,7 @@ impl AgentConfig {
         &self.templates
     }
     /// Warnings and problems that do not prevent the agent from starting.
-    pub(crate) fn remarks(&self) -> &[Remark] {
+    pub fn remarks(&self) -> &[Remark] {
         &self.remarks
     }
     /// The node's tags.

@@ -2,7 +2,7 @@
 
 use super::ConfigFault;
 use super::raw::RawConfig;
-use crate::api::ServiceMetrics;
+use crate::serve::api::ServiceMetrics;
 
 const HISTORY_MB: u16 = 64;
 /// A query reads the whole history, which takes seconds at this size.

@@ -9,7 +9,7 @@ use super::table::all_keys;
 use super::templates::{self, RawTemplate};
 use super::{ConfigFault, environment, links, protect, queries, restrictions, syntax};
 use crate::agent::args::AgentArgs;
-use crate::definition::lines::LineIndex;
+use crate::node::definition::lines::LineIndex;
 use crate::node::files;
 use std::collections::BTreeMap;
 use std::fmt;

@@ -4,9 +4,9 @@
 //! agent's user. If every user of the host has access to the API, this needs an explicit additional setting.
 
 use super::{AccessConfig, AgentConfig, ConfigFault, Origin, RawConfig};
-use crate::api::access::Caller;
-use crate::api::access::policy::TokenMode;
 use crate::node::CheckRules;
+use crate::serve::api::access::Caller;
+use crate::serve::api::access::policy::TokenMode;
 use std::net::{Ipv4Addr, SocketAddr};
 
 /// The permission bit that lets every user connect to the Unix socket.

@@ -206,7 +206,7 @@ fn tokens_stay_required_until_a_restart() {
         let policy = current.access().policy();
         assert_eq!(
             (policy.mode, policy.trusted.len()),
-            (crate::api::access::policy::TokenMode::Required, 0),
+            (crate::serve::api::access::policy::TokenMode::Required, 0),
             "{reason}"
         );
         let hosts = policy.hosts;

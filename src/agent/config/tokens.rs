@@ -1,11 +1,11 @@
 //! Whether callers over TCP need a token, which tokens are valid, and who needs none.
 
 use super::{ConfigFault, Origin, Place, RawConfig, Remark};
-use crate::api::access::Token;
-use crate::api::access::policy::TokenMode;
-use crate::api::access::tokens::{NamedTokens, TokenName};
+use crate::host::subnet::Subnet;
 use crate::node::files;
-use crate::subnet::Subnet;
+use crate::serve::api::access::Token;
+use crate::serve::api::access::policy::TokenMode;
+use crate::serve::api::access::tokens::{NamedTokens, TokenName};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

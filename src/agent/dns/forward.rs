@@ -4,7 +4,7 @@
 //! (RFC 5452). An error response counts as a failure, and the next recursor is tried.
 
 use super::DnsServerState;
-use crate::dns::{Transport, is_answer_to};
+use crate::serve::dns::{Transport, is_answer_to};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

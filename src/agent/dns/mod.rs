@@ -1,6 +1,6 @@
 //! The sockets of the DNS server.
 //!
-//! This module serves UDP and TCP and forwards queries to recursors. [`crate::dns`] computes the answers from
+//! This module serves UDP and TCP and forwards queries to recursors. [`crate::serve::dns`] computes the answers from
 //! the view. The DNS server and the driver loop never wait for each other.
 //!
 //! All resources that clients can use are limited: [`allowed_for_dns`] connections with
@@ -16,14 +16,16 @@ mod udp;
 
 use super::connections::allowed_for_dns;
 use super::error::StartError;
-use crate::callers::{
+use crate::host::edge::lanes::{IN_PLACE_MAX, WorkLanes};
+use crate::host::edge::task;
+use crate::serve::callers::{
     CallerRecorder, CallerSource, LookupInterface, ObservedLookup, is_defined, query_row_name,
 };
-use crate::clusters::ClusterReader;
-use crate::dns::{Asked, AskedService, DnsCache, Metrics, Options, Outcome, OverBudget, Reply, Responder};
-use crate::edge::lanes::{IN_PLACE_MAX, WorkLanes};
-use crate::edge::task;
-use crate::pools::{FairPool, PoolMeters, PoolName};
+use crate::serve::clusters::ClusterReader;
+use crate::serve::dns::{
+    Asked, AskedService, DnsCache, Metrics, Options, Outcome, OverBudget, Reply, Responder,
+};
+use crate::serve::pools::{FairPool, PoolMeters, PoolName};
 use crate::view::{View, ViewReader};
 use reverse::Names;
 use socket2::{Domain, Protocol, Socket, Type};

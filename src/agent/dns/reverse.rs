@@ -4,9 +4,9 @@
 //! second with a million instances. Therefore it is built on demand, on a blocking thread, by one task at a
 //! time, and not again before [`REST`] times its build time has passed.
 
-use crate::dns::Reverse;
-use crate::edge::task;
+use crate::host::edge::task;
 use crate::node::clock;
+use crate::serve::dns::Reverse;
 use crate::view::View;
 use std::sync::Arc;
 use tokio::sync::Mutex;

@@ -2,14 +2,14 @@
 //! records of a large service, and reverse lookups with an outdated index.
 
 use super::{DnsServerState, forward, system};
-use crate::clusters::ANY;
-use crate::dns::{
+use crate::host::edge;
+use crate::host::edge::lanes::IN_PLACE_MAX;
+use crate::node::clock;
+use crate::serve::clusters::ANY;
+use crate::serve::dns::{
     Asked, AskedService, Options, Outcome, OverBudget, Reply, Responder, ServiceTtl, Transport, fits,
 };
-use crate::edge;
-use crate::edge::lanes::IN_PLACE_MAX;
-use crate::node::clock;
-use crate::pools::{Lease, PoolClient};
+use crate::serve::pools::{Lease, PoolClient};
 use crate::view::{ClusterFailover, LookupRequest, View};
 use std::net::IpAddr;
 use std::pin::pin;

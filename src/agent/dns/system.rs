@@ -1,8 +1,8 @@
 //! Resolves the host names of instances with this host's own resolver if no recursor is configured. Programs
 //! on this host get the same result.
 
-use crate::dns::{answer_with, asked_host};
-use crate::edge::task;
+use crate::host::edge::task;
+use crate::serve::dns::{answer_with, asked_host};
 use std::net::ToSocketAddrs as _;
 use std::time::Duration;
 use tokio::sync::Semaphore;

@@ -3,11 +3,11 @@
 
 use super::{DnsServerState, QuickOutcome, slow};
 use crate::agent::accept::AcceptReserve;
-use crate::dns::{Asked, Dropped, Transport};
-use crate::edge;
-use crate::edge::task;
+use crate::host::edge;
+use crate::host::edge::task;
 use crate::node::clock;
-use crate::pools::{LeaseActivity, PoolClient};
+use crate::serve::dns::{Asked, Dropped, Transport};
+use crate::serve::pools::{LeaseActivity, PoolClient};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

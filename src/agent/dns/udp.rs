@@ -4,10 +4,10 @@
 //! Queries that have to wait get tasks of their own.
 
 use super::{DnsServerState, QuickOutcome, slow};
-use crate::dns::{Asked, Dropped, Transport};
-use crate::edge::{self, task};
+use crate::host::edge::{self, task};
+use crate::host::os::batch;
 use crate::node::clock;
-use crate::os::batch;
+use crate::serve::dns::{Asked, Dropped, Transport};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use std::io;

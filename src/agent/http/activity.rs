@@ -3,7 +3,7 @@
 //! A connection counts as idle whenever the agent is waiting for the client. Otherwise a client could protect any number of
 //! connections by never finishing its requests.
 
-use crate::pools::{LeaseActivity, OpenRequest};
+use crate::serve::pools::{LeaseActivity, OpenRequest};
 use axum::body::Body;
 use bytes::Bytes;
 use http::{Request, Response};

@@ -4,8 +4,8 @@
 //! of one list cost as much as one. Over the limit, the connections that have been here longest are closed. Nobody waits for room,
 //! and a client that reads at once never appears here.
 
-use crate::api::SharedBuffers;
-use crate::pools::{PoolClient, PoolMeter};
+use crate::serve::api::SharedBuffers;
+use crate::serve::pools::{PoolClient, PoolMeter};
 use axum::body::{Body, HttpBody as _};
 use http::Response;
 use std::collections::BTreeMap;

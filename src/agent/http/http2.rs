@@ -7,7 +7,7 @@ use super::activity::TrackedRequest;
 use super::authority::Readable;
 use super::parking::BufferedSocket;
 use super::{ApiStream, Caller, HttpHandler};
-use crate::pools::LeaseActivity;
+use crate::serve::pools::LeaseActivity;
 use futures_util::TryFutureExt as _;
 use http::Request;
 use hyper::body::Incoming;

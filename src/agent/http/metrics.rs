@@ -5,9 +5,9 @@
 
 use crate::agent::accept::AcceptReserve;
 use crate::agent::connections::allowed_for_metrics;
-use crate::api::Api;
-use crate::edge::task;
-use crate::pools::{FairPool, LeaseActivity, PoolClient, PoolName};
+use crate::host::edge::task;
+use crate::serve::api::Api;
+use crate::serve::pools::{FairPool, LeaseActivity, PoolClient, PoolName};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;

@@ -3,7 +3,7 @@
 //! hyper handles HTTP/1.1 without further layers, because most answers come from memory within microseconds.
 //! [`http2`] takes over the connections of xDS clients. Each request carries its caller: the peer credentials of the Unix socket or the TCP address. When the
 //! agent ends, waiting requests get an answer, streams are closed, and requests that do not finish shortly
-//! afterwards are abandoned. The routes are defined in [`crate::api`].
+//! afterwards are abandoned. The routes are defined in [`crate::serve::api`].
 //!
 //! Each connection holds a lease of one [`FairPool`], and is closed when the pool evicts it.
 
@@ -21,10 +21,10 @@ pub(super) use tls::{CertificateFiles, TlsTerminator};
 
 use super::connections::{allowed, connection_pool};
 use crate::agent::accept::AcceptReserve;
-use crate::api::access::{Caller, TcpConnection};
-use crate::api::{Answering, Api};
-use crate::edge::task;
-use crate::pools::{FairPool, LeaseActivity, PoolMeters, PoolName};
+use crate::host::edge::task;
+use crate::serve::api::access::{Caller, TcpConnection};
+use crate::serve::api::{Answering, Api};
+use crate::serve::pools::{FairPool, LeaseActivity, PoolMeters, PoolName};
 use activity::TrackedRequest;
 use axum::body::{Body, HttpBody as _};
 use backlog::{BacklogShare, ResponseBacklog};
@@ -120,7 +120,7 @@ impl ApiServer {
             serving.spawn_unix(unix, stop.clone(), runtime)?;
         }
         #[cfg(test)]
-        if let Some(process) = crate::edge::simulated() {
+        if let Some(process) = crate::host::edge::simulated() {
             let serving = serving.clone();
             process.listen(move |stream, caller| serving.take(stream, caller, None, Offer::Everything));
         }
@@ -405,7 +405,7 @@ fn only_xds() -> Response<Body> {
 
 /// Consul's client library keeps a lock through a 500 and a refused connection, but gives it up at a 503.
 fn status_at_stop(path: &str) -> StatusCode {
-    if crate::api::is_forwarded(path) {
+    if crate::serve::api::is_forwarded(path) {
         StatusCode::INTERNAL_SERVER_ERROR
     } else {
         StatusCode::SERVICE_UNAVAILABLE

@@ -3,11 +3,11 @@
 //! Certificates are renewed by programs that know nothing about Shoal. So a new connection first checks whether the files
 //! have changed. A renewal writes two files, and until both fit the previous certificate stays in use.
 
-use crate::api::access::Caller;
-use crate::outbound::{
+use crate::host::outbound::{
     CachedFiles, CertificateRole, OwnCertificate, RenewedIdentity, TrustedCertificates, certificates,
     identity, plain_error,
 };
+use crate::serve::api::access::Caller;
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
 use rustls::server::WebPkiClientVerifier;

@@ -13,7 +13,7 @@ use super::gaps::CatalogGaps;
 use super::patched_file;
 use super::table::{TemplateData, TemplateInstance, TemplateTopic};
 use super::target::{self, beside, place_of};
-use crate::edge::disk::disk;
+use crate::host::edge::disk::disk;
 use crate::model::SINGLE_WRITER_KEY;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -34,7 +34,7 @@ mod worker;
 
 use super::debounce::Debounce;
 use crate::client::{Client, Error, Status, WatchEvent};
-use crate::edge::task;
+use crate::host::edge::task;
 use crate::model::CatalogState;
 use nix::sys::signal::Signal;
 use presence::TemplatePresence;
@@ -46,12 +46,12 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use work::{RenderMode, Work};
 
-pub(crate) use escape::EscapeFormat;
+pub use escape::EscapeFormat;
 pub(crate) use patched_file::fuzz_patched_file;
-pub(crate) use process::run_worker;
+pub use process::run_worker;
 
 /// Pause before asking again an agent that has just started and is still catching up.
-pub(crate) const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
+pub const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 /// How often lookups are repeated that go to another cluster, or may. The stream of changes covers only this one.
 const FAILOVER_POLL: Duration = Duration::from_secs(1);
 /// Pause before asking again an agent that did not answer.
@@ -65,48 +65,48 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A template and its output file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TemplateFile {
-    pub(crate) template: PathBuf,
-    pub(crate) out: PathBuf,
+pub struct TemplateFile {
+    pub template: PathBuf,
+    pub out: PathBuf,
 }
 
 impl TemplateFile {
     /// Reads `TEMPLATE:OUT`.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let (template, out) = text.split_once(':')?;
         let both = !template.is_empty() && !out.is_empty();
         both.then(|| Self { template: template.into(), out: out.into() })
     }
 
     /// Whether all `pairs` have different output files.
-    pub(crate) fn are_apart(pairs: &[Self]) -> bool {
+    pub fn are_apart(pairs: &[Self]) -> bool {
         let outs: BTreeSet<&Path> = pairs.iter().map(|pair| pair.out.as_path()).collect();
         outs.len() == pairs.len()
     }
 
     /// Whether the output goes to standard output.
-    pub(crate) fn is_printed(&self) -> bool {
+    pub fn is_printed(&self) -> bool {
         self.out == Path::new("-")
     }
 }
 
 /// Which files to keep up to date, and how.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct RenderPlan {
-    pub(crate) files: Vec<TemplateFile>,
+pub struct RenderPlan {
+    pub files: Vec<TemplateFile>,
     /// The format of the files, if their names do not decide it.
-    pub(crate) escape: Option<EscapeFormat>,
+    pub escape: Option<EscapeFormat>,
     /// The command that verifies a new file.
-    pub(crate) verify: Option<String>,
+    pub verify: Option<String>,
     /// The command that runs once after any of the files was replaced.
-    pub(crate) exec: Option<String>,
-    pub(crate) debounce: Duration,
-    pub(crate) max_wait: Duration,
+    pub exec: Option<String>,
+    pub debounce: Duration,
+    pub max_wait: Duration,
     /// Also render at this interval.
-    pub(crate) interval: Option<Duration>,
-    pub(crate) timeout: Duration,
+    pub interval: Option<Duration>,
+    pub timeout: Duration,
     /// Each lookup goes to the nearest cluster with usable instances.
-    pub(crate) fails_over: bool,
+    pub fails_over: bool,
 }
 
 impl RenderPlan {
@@ -117,7 +117,7 @@ impl RenderPlan {
 }
 
 /// Receives reports of what happens, to print or log them.
-pub(crate) trait RenderReporter {
+pub trait RenderReporter {
     /// The error that ends the work early.
     type Stop: From<Error>;
     /// Whether the output of commands is captured and added to error messages. Otherwise it goes where this
@@ -143,7 +143,7 @@ pub(crate) trait RenderReporter {
 }
 
 /// How one pass over all templates ended.
-pub(crate) enum RenderPass {
+pub enum RenderPass {
     Done,
     /// Something failed and was reported.
     Failed,
@@ -159,7 +159,7 @@ pub(crate) enum RenderPass {
 
 /// Why [`keep`] ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RenderEnd {
+pub enum RenderEnd {
     /// A signal asked this process to end.
     Stopped,
     /// The stream of changes ended permanently.
@@ -167,7 +167,7 @@ pub(crate) enum RenderEnd {
 }
 
 /// Renders all templates once.
-pub(crate) async fn once<R: RenderReporter>(
+pub async fn once<R: RenderReporter>(
     plan: RenderPlan,
     client: Client,
     signals: UnboundedReceiver<Signal>,
@@ -194,7 +194,7 @@ pub(crate) async fn once<R: RenderReporter>(
 }
 
 /// Renders whenever something changes. SIGHUP among `signals` renders again; any other signal ends this.
-pub(crate) async fn keep<R: RenderReporter>(
+pub async fn keep<R: RenderReporter>(
     plan: RenderPlan,
     client: Client,
     signals: UnboundedReceiver<Signal>,
@@ -318,7 +318,7 @@ async fn tick(ticks: &mut Option<tokio::time::Interval>) {
 }
 
 /// Whether the agent lacks its cluster's catalog although hosts that booted with it have had the time to start.
-pub(crate) fn stays_unreached(status: &Status) -> bool {
+pub fn stays_unreached(status: &Status) -> bool {
     status.catching_up
         && status.all["catalog_state"] == CatalogState::Unreached.as_str()
         && status.all["uptime_s"].as_f64() >= Some(CatalogState::BOOT_TIME.as_secs_f64())

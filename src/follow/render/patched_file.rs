@@ -5,7 +5,7 @@
 //! one. The file is rewritten once its patches are as large as its base.
 
 use super::target;
-use crate::edge::disk::{DiskFile, OpenMode, disk};
+use crate::host::edge::disk::{DiskFile, OpenMode, disk};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@
 //! empty file next to the output file.
 
 use super::target::{beside, place_of};
-use crate::edge::disk::{OpenMode, disk};
+use crate::host::edge::disk::{OpenMode, disk};
 use std::io;
 use std::path::{Path, PathBuf};
 

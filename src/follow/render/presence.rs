@@ -6,7 +6,7 @@
 
 use super::table::ANY_CLUSTER;
 use crate::client::{Client, Error, LookupPurpose};
-use crate::edge::task;
+use crate::host::edge::task;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;

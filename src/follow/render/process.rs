@@ -3,7 +3,7 @@
 use super::message::{NewTemplateData, OUTPUT_BYTES_MAX, RenderJob, WorkerOutcome, WorkerReply};
 use super::worker;
 use crate::follow::exit::describe_exit;
-use crate::os;
+use crate::host::os;
 use std::io;
 use std::process::{ExitCode, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +27,7 @@ static CAN_START_WORKERS: AtomicBool = AtomicBool::new(false);
 
 /// Runs as a worker if this process was started as one. Otherwise records that this program can start
 /// workers.
-pub(crate) fn run_worker() -> Option<ExitCode> {
+pub fn run_worker() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
     if arguments.next().is_some_and(|first| first == ARGUMENT) && arguments.next().is_none() {
         return Some(worker::main());
@@ -52,7 +52,7 @@ impl Worker {
     /// Starts a worker.
     pub(super) async fn start(job: &RenderJob) -> io::Result<Self> {
         #[cfg(test)]
-        if crate::edge::simulated().is_some() {
+        if crate::host::edge::simulated().is_some() {
             return Ok(Self {
                 name: job.name.clone(),
                 stream: Box::new(super::testing::start_worker(job)),

@@ -8,7 +8,7 @@ use super::table::{TemplateData, TemplateTable, TemplateTopic};
 use super::work::{TemplateOutcome, is_transient};
 use super::{EscapeFormat, RenderPlan, TemplateFile, source};
 use crate::client::Client;
-use crate::edge::task;
+use crate::host::edge::task;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 

@@ -8,7 +8,7 @@
 use super::service_name::{NameReading, readings};
 use super::table::{ANY_CLUSTER, TOPICS_MAX};
 use super::target::{beside, place_of, prepare_at};
-use crate::edge::disk::{OpenMode, disk};
+use crate::host::edge::disk::{OpenMode, disk};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io::{self, Read as _};

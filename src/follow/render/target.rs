@@ -6,8 +6,8 @@
 //! A file that is a mount of its own, as in containers, cannot be replaced by a rename. It is overwritten in
 //! place.
 
-use crate::edge;
-use crate::edge::disk::{OpenMode, disk};
+use crate::host::edge;
+use crate::host::edge::disk::{OpenMode, disk};
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Read as _};

@@ -2,7 +2,7 @@
 
 use super::message::{self, RenderJob};
 use super::template::Renderer;
-use crate::edge::task;
+use crate::host::edge::task;
 use std::io;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 

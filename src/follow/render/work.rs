@@ -8,11 +8,11 @@ use super::{
     RETRY_PAUSE, RenderPass, RenderPlan, RenderReporter, last_rendered, pending, stays_unreached, target,
 };
 use crate::client::{Client, Error, LookupPurpose, Watch};
-use crate::edge::disk::disk;
-use crate::edge::task;
 use crate::follow::command_run::{Attention, CommandCapture, RunEnd, ShellCommand};
 use crate::follow::exit::describe_exit;
-use crate::os::shell_word;
+use crate::host::edge::disk::disk;
+use crate::host::edge::task;
+use crate::host::os::shell_word;
 use nix::sys::signal::Signal;
 use std::collections::BTreeSet;
 use std::io;

@@ -12,7 +12,7 @@
 
 use super::message::{self, RenderJob, WorkerOutcome, WorkerReply};
 use super::template::Renderer;
-use crate::os;
+use crate::host::os;
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
 use nix::sys::time::{TimeVal, TimeValLike};
 use std::collections::BTreeSet;

@@ -4,10 +4,10 @@
 
 use super::spare::CheckStream;
 use super::{CheckFault, Context};
-use crate::edge::turns::CallTurns;
+use crate::host::edge::turns::CallTurns;
+use crate::host::os::connect::{connect, connect_unseen};
+use crate::host::os::shortage;
 use crate::model::HostPort;
-use crate::os::connect::{connect, connect_unseen};
-use crate::os::shortage;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::io;
@@ -252,7 +252,7 @@ pub(super) mod tests {
     async fn limits_concurrent_lookups() {
         let context = Context::new();
         let mut places = Vec::new();
-        for n in 0..crate::edge::turns::SUBJECTS_MAX {
+        for n in 0..crate::host::edge::turns::SUBJECTS_MAX {
             places.push(context.lookups.acquire(&format!("dead-{n}.test")).await);
         }
         let name = CheckAddress::parse("localhost:1").expect("is one");

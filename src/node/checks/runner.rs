@@ -7,9 +7,9 @@
 //! than `runs_max` checks, no run is ever queued.
 
 use super::{Context, Finding, find_fault_with_spares, run_and_leave};
-use crate::edge::task;
+use crate::host::edge::task;
+use crate::host::os::listeners::TcpListeners;
 use crate::model::{ActiveCheck, CheckId, CheckStatus, Port};
-use crate::os::listeners::TcpListeners;
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;

@@ -149,7 +149,7 @@ impl Drop for CheckStream {
     fn drop(&mut self) {
         if let Some(slot) = &mut self.slot
             && let Some(Ok(stream)) = self.stream.take().map(TcpStream::into_std)
-            && crate::os::disconnect(&stream).is_ok()
+            && crate::host::os::disconnect(&stream).is_ok()
         {
             **slot = Some(stream.into());
         }

@@ -15,7 +15,7 @@ pub(super) async fn run(
     let connected = tokio::time::timeout(check.timeout, async {
         let endpoint = CheckAddress::parse(address)?;
         #[cfg(test)]
-        if let Some(process) = crate::edge::simulated() {
+        if let Some(process) = crate::host::edge::simulated() {
             let addr = endpoint.addresses(context).await?[0];
             return process.knock(addr).await.map_err(|error| CheckFault::at("dial tcp", &error));
         }

@@ -6,8 +6,8 @@
 use super::net::CheckAddress;
 use super::spare::CheckStream;
 use super::{CheckFault, Context};
+use crate::host::outbound::{CachedFiles, TrustedCertificates, plain_error};
 use crate::model::CheckTls;
-use crate::outbound::{CachedFiles, TrustedCertificates, plain_error};
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};

@@ -5,9 +5,9 @@
 
 use super::net::CheckAddress;
 use super::{CheckFault, Context, Finding};
+use crate::host::os::connect::{is_itself, refused};
+use crate::host::os::shortage::is_shortage;
 use crate::model::ActiveCheck;
-use crate::os::connect::{is_itself, refused};
-use crate::os::shortage::is_shortage;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use crate::core::local::holders;
 use crate::model::{HolderCommand, LocalCommand, LocalState};
 use crate::node::persist::commit_queue::warn_of_loopback;
 use crate::node::persist::pending::{DeferredReply, PendingCommand, answer_later};
-use crate::request::{HolderRequest, HolderResponse, RequestError};
+use crate::node::request::{HolderRequest, HolderResponse, RequestError};
 
 /// Logs a change that `agent` has applied to the state `before`, and returns the response to its caller. `unsaved` is
 /// the reason why the change is not on disk, although it should be.

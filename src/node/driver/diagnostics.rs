@@ -3,7 +3,7 @@
 use super::requesters::Requesters;
 use crate::core::Agent;
 use crate::core::diagnostics::{Link, SUBJECTS_MAX, Trip};
-use crate::edge::{self, task};
+use crate::host::edge::{self, task};
 use crate::model::{
     EntryKey, Examination, Instant, LinkFacts, MemberStatus, NodeKey, NodeName, PathSample, RecordFacts,
     StrangerFacts, TripFacts,
@@ -11,7 +11,7 @@ use crate::model::{
 use crate::node::clock;
 use crate::node::joining::transition::TransitionPlan;
 use crate::node::reporting::host_diagnostics::{self, SystemQuery, millis};
-use crate::request::{Reply, RequestError};
+use crate::node::request::{Reply, RequestError};
 use crate::wire::record;
 use std::collections::VecDeque;
 use std::net::{IpAddr, UdpSocket};

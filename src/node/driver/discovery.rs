@@ -5,13 +5,13 @@ use super::jobs::BackgroundJobs;
 use super::join_programs::JoinPrograms;
 use super::requesters::Requesters;
 use crate::core::{Agent, SearchInput};
+use crate::host::os::DeliveryFailure;
 use crate::model::{Instant, JoinFacts, JoinProgramFacts, LostAddress};
 use crate::node::host::{AddressWatch, Families, Family, Purpose, WatchedAddress};
 use crate::node::joining::join::{Joiner, Resolved};
 use crate::node::joining::join_program::ProgramRun;
 use crate::node::net::udp::without_zone;
-use crate::os::DeliveryFailure;
-use crate::request::Reply;
+use crate::node::request::Reply;
 use std::net::SocketAddr;
 
 /// The search for peers, and the addresses at which they find this node.

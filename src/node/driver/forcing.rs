@@ -4,7 +4,7 @@ use super::requesters::Requesters;
 use crate::core::{Agent, ForceLeaveError};
 use crate::model::{Instant, MemberStatus, NodeKey, NodeName};
 use crate::node::persist::former::{FormerName, FormerNames};
-use crate::request::{Reply, RequestError};
+use crate::node::request::{Reply, RequestError};
 
 /// Members that will be marked as left once they have failed.
 pub(super) struct ForceLeaves {

@@ -6,6 +6,7 @@
 use super::jobs::BackgroundJobs;
 use super::requesters::Requesters;
 use crate::core::{Agent, Event, Outgoing};
+use crate::host::os::DeliveryFailure;
 use crate::model::{ClusterPart, Instant, LinkCounts, RefusedSend, SocketFacts};
 use crate::node::host::OwnAliases;
 use crate::node::joining::farewell::Farewell;
@@ -14,9 +15,8 @@ use crate::node::net::interference::Interference;
 use crate::node::net::own_user::{OwnUserFilter, Recipient};
 use crate::node::net::send_refusals::SendRefusals;
 use crate::node::net::udp::{GatewaySocket, SocketStats};
+use crate::node::request::Reply;
 use crate::node::{StartError, reporting::host_diagnostics};
-use crate::os::DeliveryFailure;
-use crate::request::Reply;
 use crate::view::{LinkedCluster, ViewReader};
 use crate::wire::datagram;
 use std::net::SocketAddr;

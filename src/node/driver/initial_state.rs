@@ -3,7 +3,7 @@
 use super::start::NodeSetup;
 use crate::core::start::{AgentParts, SavedMembership};
 use crate::core::{Agent, Identity, SearchInput, local};
-use crate::edge;
+use crate::host::edge;
 use crate::model::remote_drains::DrainLedger;
 use crate::model::{Generation, Instant, LocalState, NodeId, NodeName};
 use crate::node::clock::{self, Clock};

@@ -10,14 +10,14 @@ use super::steps::StepScope;
 use super::termination::ShutdownSignal;
 use crate::core::diagnostics::Link;
 use crate::core::{AgentTrouble, Event, MissingKey};
+use crate::host::os::DeliveryFailure;
 use crate::model::{Examination, Instant, NetworkFacts, NodeName};
 use crate::node::checks::{Finding, RunReport};
 use crate::node::joining::farewell::Farewell;
 use crate::node::port_checks::PortsFound;
 use crate::node::reporting::host_diagnostics::{SystemQuery, millis};
+use crate::node::request::Request;
 use crate::node::{clock, keys};
-use crate::os::DeliveryFailure;
-use crate::request::Request;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -260,7 +260,7 @@ impl Driver {
             Event::EntryChanged(owner, key) => reporter.entry_changed(owner, &key, agent),
             Event::LocalChanged => {
                 #[cfg(test)]
-                if let Some(process) = crate::edge::simulated() {
+                if let Some(process) = crate::host::edge::simulated() {
                     process.show_judge(agent);
                 }
                 reporter.local_changed(agent);

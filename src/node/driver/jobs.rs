@@ -4,7 +4,7 @@
 use super::listener_watch::{AdvertisedAddress, ConnectionResult};
 use super::steps::{LoopStep, Steps};
 use crate::core::{Agent, PortCheck};
-use crate::edge::task;
+use crate::host::edge::task;
 use crate::model::{InstanceId, Port, UserEvent};
 use crate::node::joining::join::{ResolveJob, Resolved};
 use crate::node::joining::join_program::ProgramRun;

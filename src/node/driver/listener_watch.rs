@@ -9,14 +9,14 @@
 
 use super::jobs::BackgroundJobs;
 use crate::core::Agent;
+use crate::host::os::listeners::{ListeningSocket, TcpListeners};
+use crate::host::os::{self, connect::connect_unseen};
 use crate::model::{
     CheckKind, CheckTarget, Health, InstanceId, Instant, LocalState, PackedService, ServiceRecord,
     is_loopback,
 };
 use crate::node::host::HostNetwork;
 use crate::node::persist::{CacheFile, WatchedListeners};
-use crate::os::listeners::{ListeningSocket, TcpListeners};
-use crate::os::{self, connect::connect_unseen};
 use crate::view::{Node, View, ViewReader};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -70,7 +70,7 @@ impl AdvertisedAddress {
     }
 
     pub(super) async fn try_to_connect(&self, elsewhere: Option<IpAddr>) -> ConnectionResult {
-        let Ok(addresses) = crate::edge::resolve(&self.host, self.port).await else {
+        let Ok(addresses) = crate::host::edge::resolve(&self.host, self.port).await else {
             return ConnectionResult::Unknown;
         };
         let interfaces: BTreeSet<_> = HostNetwork::read().addresses().collect();
@@ -352,7 +352,7 @@ impl ListenerWatch {
         self.table = if self.instances.is_empty() {
             None
         } else {
-            self.table.take().or_else(crate::edge::tcp_listeners)
+            self.table.take().or_else(crate::host::edge::tcp_listeners)
         };
     }
 

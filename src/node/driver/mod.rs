@@ -45,7 +45,7 @@ use super::host::Purpose;
 use super::program::NodeProgram;
 use crate::core::Agent;
 use crate::model::Instant;
-use crate::request::Reply;
+use crate::node::request::Reply;
 use diagnostics::DiagnosticQueue;
 use discovery::Discovery;
 use forcing::ForceLeaves;
@@ -292,7 +292,7 @@ impl Driver {
         self.reporter.publish(now);
         self.reporter.save_catalog(&self.agent, now);
         #[cfg(test)]
-        if let Some(process) = crate::edge::simulated() {
+        if let Some(process) = crate::host::edge::simulated() {
             process.show_judge(&self.agent);
         }
         self.requesters.send_responses();

@@ -12,13 +12,13 @@
 //! engine. Several can share an agent. While one is in trouble, the node has a value that says so, for the doctor.
 
 use crate::core::{Agent, local};
-use crate::edge::task;
+use crate::host::edge::task;
 use crate::model::{
     CheckStatus, Instant, LocalCheck, LocalCommand, LocalState, REPLACED_OUTPUT, RegistrarKind,
     RegistrarTrouble, ValueKey,
 };
 use crate::node::persist::StateLease;
-use crate::request::RegistrarReport;
+use crate::node::request::RegistrarReport;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! to it.
 
 use crate::node::persist::pending::{DeferredReply, answer_later};
-use crate::request::{Reply, Request, RequestError};
+use crate::node::request::{Reply, Request, RequestError};
 use tokio::sync::mpsc;
 
 /// Requests that the queue holds. When it is full, callers wait and are admitted in the order of their arrival, so no kind
@@ -97,7 +97,7 @@ impl Requesters {
 mod tests {
     use super::*;
     use crate::model::{HolderCommand, InstanceId, LocalCommand};
-    use crate::request::HolderRequest;
+    use crate::node::request::HolderRequest;
     use futures_util::FutureExt;
     use tokio::sync::oneshot;
 

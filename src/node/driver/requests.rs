@@ -6,7 +6,7 @@ use crate::core::{Agent, SearchInput};
 use crate::model::Instant;
 use crate::model::protection::Protection;
 use crate::node::persist::pending::PendingCommand;
-use crate::request::{Reply, Request, RequestError};
+use crate::node::request::{Reply, Request, RequestError};
 use std::sync::Arc;
 
 impl Driver {

@@ -27,7 +27,7 @@ use super::storage::StateKeeper;
 use super::termination::{ShutdownHandle, ShutdownSignal, Termination};
 use super::{CheckRules, Driver, Ended, Steps};
 use crate::core::{Agent, Config, Identity, SearchInput};
-use crate::edge::task::TaskThread;
+use crate::host::edge::task::TaskThread;
 use crate::model::{CatalogState, CheckId, CheckStatus, KeyMaterial, NodeName};
 use crate::node::StartError;
 use crate::node::clock::{self, Clock};
@@ -48,7 +48,7 @@ use crate::node::persist::{CacheFile, DataDir, Saved, ServiceHealthFiles, StateL
 use crate::node::program::NodeProgram;
 use crate::node::reporting::observer::ViewObserver;
 use crate::node::reporting::publish::Publisher;
-use crate::request::Request;
+use crate::node::request::Request;
 use crate::view::{PreferenceSettings, ViewBuilder, ViewReader};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

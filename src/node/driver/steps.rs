@@ -7,7 +7,7 @@ use super::storage::StateKeeper;
 use crate::core::Agent;
 use crate::model::{Instant, JoinFacts, KeyMaterial};
 use crate::node::persist::pending::{DeferredReply, answer_later};
-use crate::request::RequestError;
+use crate::node::request::RequestError;
 use tokio::sync::{mpsc, oneshot};
 
 /// Code that runs in the loop, and returns the response to its caller.
@@ -22,7 +22,7 @@ impl Steps {
         Self(to_loop)
     }
 
-    #[cfg(test)]
+    /// For tests: every step fails.
     pub(crate) fn without_loop() -> Self {
         Self(mpsc::channel(1).0)
     }

@@ -16,7 +16,7 @@ use crate::node::persist::former::FormerName;
 use crate::node::persist::pending::{DiskNeed, PendingCommand};
 use crate::node::reporting::host_diagnostics::millis;
 use crate::node::reporting::publish::WriteStats;
-use crate::request::{Reply, RequestError};
+use crate::node::request::{Reply, RequestError};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -7,7 +7,7 @@
 use super::requesters::Requesters;
 use crate::core::Agent;
 use crate::model::{Instant, NodeName};
-use crate::request::Reply;
+use crate::node::request::Reply;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;

@@ -2,7 +2,7 @@
 
 use crate::client;
 use crate::model::NameError;
-use crate::request::{Request, RequestError};
+use crate::node::request::{Request, RequestError};
 use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 

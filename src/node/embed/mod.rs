@@ -20,12 +20,12 @@ pub use values::{Value, ValueEvent, Values};
 
 use super::{Ended, Steps, checks, start};
 use crate::client::{Endpoint, Service};
-use crate::definition::{make_ids_unique, service_registration};
 use crate::model::{
     CheckId, CheckKind, CheckStatus, InstanceId, KEY_WANT, KeyMaterial, KeyringCommand, LocalCommand,
     UserEventContent, ValueKey, truncate_output,
 };
-use crate::request::{Reply, Request, RequestError};
+use crate::node::definition::{make_ids_unique, service_registration};
+use crate::node::request::{Reply, Request, RequestError};
 use crate::view::{View, ViewReader};
 use allowance::MessageAllowance;
 use bytes::Bytes;
@@ -299,7 +299,7 @@ impl Node {
     /// With a data directory, the registration is on disk when this returns, and restored at the next start.
     pub async fn register(&self, service: Service) -> Result<(), Error> {
         let body = crate::client::registration_body(&service)?;
-        let invalid = |error: crate::definition::Invalid| Error::Service(error.text);
+        let invalid = |error: crate::node::definition::Invalid| Error::Service(error.text);
         let mut definition = Box::new(service_registration(body.to_string().as_bytes()).map_err(invalid)?);
         for check in &definition.checks {
             if let CheckKind::ActiveCheck(check) = &check.kind {

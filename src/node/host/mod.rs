@@ -15,8 +15,8 @@ pub(crate) use watch::{AddressWatch, Purpose, WatchedAddress};
 use super::GOSSIP_PORT;
 use super::net::place::{Place, Which, is_link_local, zone_index};
 use crate::core::Agent;
+use crate::host::os;
 use crate::model::Instant;
-use crate::os;
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::net::if_::InterfaceFlags;
 use std::collections::BTreeSet;
@@ -36,7 +36,7 @@ struct Owned {
 
 /// The addresses and default routes of this host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct HostNetwork {
+pub struct HostNetwork {
     /// The addresses of interfaces that are up, in the kernel's order. The primary address of an interface is
     /// its first one.
     owned: Vec<Owned>,
@@ -53,7 +53,7 @@ pub(crate) struct HostNetwork {
 
 /// The usable IP versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Family {
+pub enum Family {
     Any,
     V4,
     V6,
@@ -117,9 +117,9 @@ impl HostNetwork {
     }
 
     /// Reads the state of the system. Data that cannot be read is missing.
-    pub(crate) fn read() -> Self {
+    pub fn read() -> Self {
         #[cfg(test)]
-        if let Some(process) = crate::edge::simulated() {
+        if let Some(process) = crate::host::edge::simulated() {
             return Self::with([("eth0".to_owned(), process.ip())].into_iter(), "eth0");
         }
         let found: Vec<InterfaceAddress> = getifaddrs().map(|all| all.collect()).unwrap_or_else(|error| {
@@ -148,8 +148,7 @@ impl HostNetwork {
     }
 
     /// A host with these addresses on these interfaces, of which `routed` has the default route.
-    #[cfg(test)]
-    pub(crate) fn with(addresses: impl Iterator<Item = (String, IpAddr)>, routed: &str) -> Self {
+    pub fn with(addresses: impl Iterator<Item = (String, IpAddr)>, routed: &str) -> Self {
         let owned = addresses.map(|(interface, ip)| Owned { interface, ip }).collect();
         Self { owned, routed: [routed.to_owned()].into(), ..Self::default() }
     }
@@ -178,12 +177,7 @@ impl HostNetwork {
     /// Returns the address that `place` selects. For an interface this is its first address, IPv4 before
     /// IPv6. If several interfaces have an address in a network or in `private`, the interface with the
     /// default route is used.
-    pub(crate) fn find(
-        &self,
-        key: &'static str,
-        place: &Place,
-        family: Family,
-    ) -> Result<SocketAddr, NoAddress> {
+    pub fn find(&self, key: &'static str, place: &Place, family: Family) -> Result<SocketAddr, NoAddress> {
         let fault = |want: String| NoAddress { key, value: place.to_string(), want, has: self.to_string() };
         if let Which::Fixed(ip, zone) = place.host() {
             let zone = zone.as_deref().map(|zone| {
@@ -260,7 +254,7 @@ fn with_zone(ip: IpAddr, port: u16, zone: u32) -> SocketAddr {
 /// many interfaces there are.
 pub(crate) fn has_address(mut addr: SocketAddr) -> bool {
     #[cfg(test)]
-    if let Some(process) = crate::edge::simulated() {
+    if let Some(process) = crate::host::edge::simulated() {
         return addr.ip() == process.ip();
     }
     addr.set_port(0);

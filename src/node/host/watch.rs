@@ -14,9 +14,9 @@
 //! the same one, so callers would connect to themselves.
 
 use super::{Family, HostNetwork, NoAddress, has_address};
+use crate::host::os;
 use crate::model::{Instant, LostAddress};
 use crate::node::net::place::Place;
-use crate::os;
 use std::net::{Ipv6Addr, SocketAddr};
 use std::time::Duration;
 

@@ -9,7 +9,7 @@
 //! same then, and it must not leave. So the farewell waits a moment for signs of that.
 
 use crate::core::{Agent, Config, Event, Identity, Keyring, Outgoing};
-use crate::edge;
+use crate::host::edge;
 use crate::model::{Instant, KeyMaterial, LocalState};
 use crate::wire::{ClusterHash, datagram};
 use std::collections::BTreeSet;

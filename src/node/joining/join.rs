@@ -6,12 +6,12 @@
 //! off from each other have no other way to meet. The protocol core sends the join requests to the resulting
 //! addresses. Callers of `shoal join` wait here for the result.
 
+use crate::host::os::DeliveryFailure;
 use crate::model::{Instant, JoinFacts};
 use crate::node::host::{self, Families, OwnAliases, is_only_this_node};
 use crate::node::net::address::{JoinAddress, is_program_line};
 use crate::node::net::udp::without_zone;
-use crate::os::DeliveryFailure;
-use crate::request::{Reply, RequestError};
+use crate::node::request::{Reply, RequestError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -401,7 +401,7 @@ impl ResolveJob {
 
 /// Resolves a name with the system's resolver.
 pub(in crate::node) async fn lookup(name: &JoinAddress) -> ResolvedName {
-    let lookup = crate::edge::resolve(name.host(), name.port());
+    let lookup = crate::host::edge::resolve(name.host(), name.port());
     match tokio::time::timeout(RESOLVE_TIMEOUT, lookup).await {
         Ok(Ok(addrs)) => Ok(addrs),
         Ok(Err(error)) => Err(error.to_string()),

@@ -4,8 +4,8 @@
 //! a port. A program that exits with status 0 may still print an error message, whose words look like host names. So names
 //! are resolved only if no word is invalid, and a name that does not resolve is reported like such a word.
 
-use crate::edge;
 use crate::follow::exit::describe_exit;
+use crate::host::edge;
 use crate::model::{show_duration, without_keys, without_passwords};
 use crate::node::joining::join::lookup;
 use crate::node::net::address::{self, JoinAddress};

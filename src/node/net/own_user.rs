@@ -4,8 +4,8 @@
 //! closes its socket, possibly before its last datagrams are read. So an address keeps its last verified owner until the
 //! agent has seen it closed and has then emptied its own socket.
 
+use crate::host::os::sock_diag::SocketDiag;
 use crate::model::Instant;
-use crate::os::sock_diag::SocketDiag;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;

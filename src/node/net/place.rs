@@ -3,8 +3,8 @@
 //! An interface, a network or `private` selects a different address on each host, so all hosts can share one
 //! configuration file. [`Host`](crate::node::host::HostNetwork) determines the current address.
 
+use crate::host::subnet::Subnet;
 use crate::node::net::address;
-use crate::subnet::Subnet;
 use nix::net::if_::if_nametoindex;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -14,7 +14,7 @@ const INTERFACE_BYTES_MAX: usize = 15;
 
 /// An address of this host and a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
+pub struct Place {
     host: Which,
     port: u16,
 }
@@ -39,7 +39,7 @@ impl Place {
     }
 
     /// Parses `text`. `port` is the default port; with `None` the text must contain one.
-    pub(crate) fn parse(text: &str, port: Option<u16>) -> Option<Self> {
+    pub fn parse(text: &str, port: Option<u16>) -> Option<Self> {
         if let Some(addr) = port.map_or_else(|| text.parse().ok(), |port| address::with_port(text, port)) {
             let zone = if let SocketAddr::V6(v6) = addr { v6.scope_id() } else { 0 };
             let zone = (zone != 0).then(|| zone.to_string());
@@ -132,7 +132,7 @@ impl Which {
     }
 }
 
-pub(crate) fn is_link_local(ip: IpAddr) -> bool {
+pub fn is_link_local(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),

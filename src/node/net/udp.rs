@@ -6,9 +6,9 @@
 //! Translates IPv4 addresses that the kernel maps into IPv6, and the interfaces of link-local addresses, into
 //! the form that other hosts use, and back. The protocol sees neither.
 
+use crate::host::os::{self, DeliveryFailure};
 use crate::node::StartError;
 use crate::node::net::reply_source::ReplySource;
-use crate::os::{self, DeliveryFailure};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

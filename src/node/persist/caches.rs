@@ -4,8 +4,8 @@
 //! Each file has the name of the cluster and a list of rows. Releases ignore the files that they do not know.
 
 use super::{format, new_name, read_file};
-use crate::edge::disk::{OpenMode, disk};
-use crate::edge::task;
+use crate::host::edge::disk::{OpenMode, disk};
+use crate::host::edge::task;
 use crate::model::{CrashReport, Port};
 use crate::view::{
     LostPrimaries, LostPrimary, OutageOrigin, OutageOrigins, ServiceShortfall, ServiceShortfalls,

@@ -15,7 +15,7 @@ use crate::node::clock::Clock;
 use crate::node::persist::former::FormerName;
 use crate::node::persist::pending::{DeferredReply, DiskNeed, PendingCommand, answer_later};
 use crate::node::persist::{Content, StateWriter, WriteRequest};
-use crate::request::{Reply, RequestError};
+use crate::node::request::{Reply, RequestError};
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;

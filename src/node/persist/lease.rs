@@ -3,8 +3,8 @@
 //! It contains the kernel's boot id, and its modification time is the end of the lease. It is never synced: a crash of the
 //! process leaves it in the page cache, and after a crash of the host the boot id differs.
 
-use crate::edge::disk::{DiskFile as _, NO_WAITING};
-use crate::edge::host_boot_id;
+use crate::host::edge::disk::{DiskFile as _, NO_WAITING};
+use crate::host::edge::host_boot_id;
 use crate::node::clock;
 use std::fs::File;
 use std::io::{self, Read as _};

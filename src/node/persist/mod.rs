@@ -40,10 +40,10 @@ use super::clock;
 use super::persist::former::FormerName;
 use crate::core::Keyring;
 use crate::core::start::SavedMembership;
-use crate::edge::disk::{DiskFile, OpenMode, disk};
+use crate::host::edge::disk::{DiskFile, OpenMode, disk};
+use crate::host::os;
 use crate::model::remote_drains::DrainLedger;
 use crate::node::net::inherited::take_when_released;
-use crate::os;
 use format::Damage;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -159,7 +159,7 @@ impl DataDir {
         let lock = lock(path)?;
         let is_read_only = lock.is_none();
         #[cfg(test)]
-        let is_read_only = is_read_only && crate::edge::simulated().is_none();
+        let is_read_only = is_read_only && crate::host::edge::simulated().is_none();
         let reserved = if is_read_only {
             let reserved = os::reserve(path).map_err(io_error("reserve", path))?;
             let in_use = || DataDirError::InUse { dir: path.to_owned(), holder: String::new() };

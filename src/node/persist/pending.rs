@@ -4,7 +4,7 @@ use crate::core::Agent;
 use crate::core::local::holders;
 use crate::model::{HolderCommand, Instant, LocalCommand, LocalState, RegistrarKind};
 use crate::node::persist::SavedWithdrawal;
-use crate::request::{HolderRefusal, HolderRequest, Reply, RequestError};
+use crate::node::request::{HolderRefusal, HolderRequest, Reply, RequestError};
 use tokio::sync::oneshot;
 
 /// An answer that is sent at the end of the turn.

@@ -8,7 +8,7 @@
 
 use super::{DataDir, DataDirError, RESERVE, format, io_error, read_file};
 use crate::core::local;
-use crate::edge::disk::{OpenMode, disk};
+use crate::host::edge::disk::{OpenMode, disk};
 use crate::model::{Generation, HolderCommand, InstanceId, Instant, LocalCommand, LocalState};
 use serde::{Deserialize, Serialize};
 use std::io;

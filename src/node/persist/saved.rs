@@ -10,7 +10,7 @@ pub(crate) use holders::SavedFactTable;
 
 use super::format;
 use crate::core::{Agent, local};
-use crate::edge;
+use crate::host::edge;
 use crate::model::{
     CheckDefinition, CheckId, CheckKind, CheckStatus, EntryKey, Extensions, FactTable, Generation,
     InstanceId, LocalCheck, LocalState, NameError, NodeId, NodeName, OUTPUT_BYTES_MAX, ServiceName,

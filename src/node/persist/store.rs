@@ -115,7 +115,7 @@ impl StateStore {
         let files = Arc::clone(&self.files);
         let merge = move || files.merge(&content, moment);
         #[cfg(test)]
-        if crate::edge::simulated().is_some() {
+        if crate::host::edge::simulated().is_some() {
             return merge();
         }
         match std::thread::Builder::new().name("shoal-merge".to_owned()).spawn(merge) {

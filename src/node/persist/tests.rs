@@ -576,7 +576,7 @@ fn only_another_boot_id_invalidates_saved_results_and_maintenance_survives() {
         read.restore(MOMENT)
     };
     assert_eq!(restored(None), sample());
-    assert_eq!(restored(crate::os::boot_id()), sample());
+    assert_eq!(restored(crate::host::os::boot_id()), sample());
     let rebooted = restored(Some("an earlier boot"));
     assert!(rebooted.checks.keys().eq(sample().checks.keys()));
     for check in rebooted.checks.values() {

@@ -7,7 +7,7 @@ use super::store::StateStore;
 use super::{Content, DataDir, DataDirError, HoldersFile, ReserveFile, SavedWithdrawal};
 use crate::core::start::SavedMembership;
 use crate::core::{KeyHistory, Keyring};
-use crate::edge::task::{self, TaskThread};
+use crate::host::edge::task::{self, TaskThread};
 use crate::model::remote_drains::DrainLedger;
 use crate::model::{Instant, RememberedMember};
 use crate::node::clock::ClockReading;

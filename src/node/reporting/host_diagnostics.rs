@@ -1,10 +1,10 @@
 //! Collects data about the agent's process, socket and disk for diagnostics. It is read on request, outside
 //! the driver loop.
 
+use crate::host::os;
 use crate::model::{DiskFacts, Examination, Instant, ProcessFacts, SocketFacts};
 use crate::node::clock::ClockReading;
 use crate::node::net::udp;
-use crate::os;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::unistd::{AccessFlags, access};
 use rustix::fs::statvfs;

@@ -10,7 +10,7 @@
 //!
 //! Processes of other users can neither be read nor killed.
 
-use crate::os::{self, RunningProcess};
+use crate::host::os::{self, RunningProcess};
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpid};
 use rustix::process::WaitIdOptions;

@@ -5,8 +5,8 @@
 
 mod family;
 
-use crate::edge::turns::CallTurns;
-use crate::os;
+use crate::host::edge::turns::CallTurns;
+use crate::host::os;
 use family::ProcessMark;
 use nix::unistd::Pid;
 use rustix::process::WaitIdOptions;
@@ -61,7 +61,7 @@ impl Subprocess {
         let child = Command::new(program)
             .args(args)
             .envs(
-                crate::edge::guest::GuestHost::current()
+                crate::host::edge::guest::GuestHost::current()
                     .into_iter()
                     .flat_map(|host| host.environment.iter().cloned()),
             )

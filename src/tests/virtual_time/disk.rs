@@ -9,7 +9,7 @@
 use super::machine::machine;
 use super::process::simulated;
 use super::timeline::{self, now};
-use crate::edge::disk::{DiskFile, HostDisk, OpenMode};
+use crate::host::edge::disk::{DiskFile, HostDisk, OpenMode};
 use imbl::OrdMap;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;

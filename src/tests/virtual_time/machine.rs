@@ -3,7 +3,7 @@
 use super::disk::SimulatedDisk;
 use super::process::ProcessState;
 use super::timeline::{self, now};
-use crate::os::DeliveryFailure;
+use crate::host::os::DeliveryFailure;
 use crate::sim::parts::SimNetwork;
 use crate::sim::{Conditions, HostId, seed};
 use rand::rngs::SmallRng;

@@ -1,7 +1,7 @@
 //! Whole agents on one thread, in virtual time, from one seed. `docs/internals/virtual-time.md` tells how to use this.
 //!
 //! The agents are started by [`Shell::start`](crate::agent::Shell::start), and run on Tokio's paused clock. Only their
-//! edges ([`crate::edge`]) lead to a simulated [`machine`]. A [`plan`] says what happens on a [`day`], and the [`judge`]
+//! edges ([`crate::host::edge`]) lead to a simulated [`machine`]. A [`plan`] says what happens on a [`day`], and the [`judge`]
 //! decides whether users got what they were promised. The method is FoundationDB's (Zhou et al. 2021, section 4).
 
 mod alerts;

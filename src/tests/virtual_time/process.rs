@@ -1,13 +1,13 @@
-//! One run of an agent on a simulated host: what [`crate::edge`] and the other seams do there.
+//! One run of an agent on a simulated host: what [`crate::host::edge`] and the other seams do there.
 
 use super::disk::ProcessDisk;
 use super::judge::DayRule;
 use super::machine::{SimulatedSocket, VirtualSite, host_at, ip_of, machine, site};
 use super::task::{ProcessTask, shuffle_wakes};
 use super::timeline::{self, now, sleep_until};
-use crate::api::access::Caller;
 use crate::core::Agent;
-use crate::edge::disk::HostDisk;
+use crate::host::edge::disk::HostDisk;
+use crate::serve::api::access::Caller;
 use crate::sim::HostId;
 use crate::sim::parts::RecentFaults;
 use rand::RngExt as _;

@@ -58,7 +58,7 @@ def test_setup_is_short():
 
 def test_metrics_port_refuses_every_other_operation_of_the_api(datacenter):
     host = datacenter.hosts[1]
-    paths = json.loads((ROOT / "src/api/openapi.json").read_text())["paths"]
+    paths = json.loads((ROOT / "src/serve/api/openapi.json").read_text())["paths"]
     operations = [(method.upper(), path) for path in paths for method in paths[path]]
     operations.remove(("GET", "/metrics"))
     for method, path in operations:

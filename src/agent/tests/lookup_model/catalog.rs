@@ -1,14 +1,14 @@
 //! Random hosts and instances of the service `web`, in this cluster and in a linked one.
 
-use crate::api::testing::{key, member, service_record};
-use crate::model::{
-    ALL_INSTANCES_KEY, CheckId, CheckRecord, CheckStatus, Generation, Member, MemberStatus, NamedPort,
-    NodeId, NodeName, NodeRecord, PRIORITY_KEY, PackedCheck, PackedService, SINGLE_WRITER_KEY,
-    ServiceLocality, Silence, TaggedAddress, Version, Weights,
-};
-use crate::view::{PreferenceSettings, ViewBuilder, ZoneCallers};
+use super::testing::{World, key, member, service_record};
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
+use shoal_protocol::model::{
+    ALL_INSTANCES_KEY, CheckId, CheckRecord, CheckStatus, Generation, Member, MemberStatus, NamedPort,
+    NodeId, NodeKey, NodeName, NodeRecord, PRIORITY_KEY, PackedCheck, PackedService, SINGLE_WRITER_KEY,
+    ServiceLocality, Silence, TaggedAddress, Version, Weights,
+};
+use shoal_view::view::{LinkedCluster, PreferenceSettings, ViewBuilder, ZoneCallers};
 use std::fmt;
 
 pub(super) fn pick<T: Clone>(rng: &mut SmallRng, choices: &[T]) -> T {
@@ -258,6 +258,28 @@ impl ModelCluster {
 }
 
 impl ModelCatalog {
+    /// Gives an agent these settings and a link. Returns the builder of the linked cluster's view.
+    pub(super) fn link(&self, world: &World) -> ViewBuilder {
+        let (mut linked, reader) = ViewBuilder::new("far".to_owned(), NodeKey(0), 1_000_000);
+        linked.set_preference(self.settings);
+        world.clusters.lock().unwrap().insert("far".to_owned(), reader);
+        let link = LinkedCluster {
+            name: "far".to_owned(),
+            silent_since_unix_ms: None,
+            rtt: None,
+            live: 1,
+            services: 1,
+            speakers: Vec::new(),
+            through: Vec::new(),
+            is_stale: false,
+        };
+        world.edit(|builder| {
+            builder.set_preference(self.settings);
+            builder.set_clusters(vec![link]);
+        });
+        linked
+    }
+
     pub(super) fn draw(rng: &mut SmallRng) -> Self {
         let zone_callers =
             pick(rng, &[ZoneCallers::Local, ZoneCallers::Local, ZoneCallers::All, ZoneCallers::Xds]);

@@ -3,14 +3,14 @@
 use super::catalog::{AddressKind, ModelCatalog, pick};
 use super::rule::{AskedAddress, AskedClusters, Group, ModelRequest};
 use crate::agent::dns::{self, DnsServer};
-use crate::api::access::Caller;
-use crate::api::testing::{World, key};
-use crate::client::testing::TestAgent;
+use crate::agent::testing::TestAgent;
 use crate::client::{Balancer, Client, Endpoint};
-use crate::clusters::ClusterReader;
-use crate::dns::Options;
-use crate::model::{NodeKey, PreparedQuery};
-use crate::view::{LinkedCluster, ViewBuilder, ZoneCallers};
+use crate::model::PreparedQuery;
+use crate::serve::api::access::Caller;
+use crate::serve::api::testing::{World, key};
+use crate::serve::clusters::ClusterReader;
+use crate::serve::dns::Options;
+use crate::view::{ViewBuilder, ZoneCallers};
 use domain::base::iana::Rtype;
 use domain::base::{Message, MessageBuilder, Name};
 use domain::rdata::AllRecordData;
@@ -40,37 +40,23 @@ pub(super) enum Interface {
     ClientChoice,
     Embedded,
     EmbeddedChoice,
-    Resolve,
-    Template,
 }
 
 impl Interface {
     pub(super) fn draw(rng: &mut SmallRng) -> Self {
-        match rng.random_range(0..40) {
+        match rng.random_range(0..38) {
             0..12 => Self::Http(pick(rng, &["passing", "preferred", "ranked", "stale"]), rng.random()),
             12..24 => Self::Dns(pick(rng, &[Rtype::A, Rtype::AAAA, Rtype::SRV]), rng.random_bool(0.3)),
             24..28 => Self::PreparedQuery,
             28..32 => Self::Xds,
-            32..38 => pick(rng, &[Self::Client, Self::ClientChoice, Self::Embedded, Self::EmbeddedChoice]),
-            _ => pick(rng, &[Self::Resolve, Self::Template]),
+            _ => pick(rng, &[Self::Client, Self::ClientChoice, Self::Embedded, Self::EmbeddedChoice]),
         }
     }
 
     /// A request that this interface can express.
     pub(super) fn draw_request(self, catalog: &ModelCatalog, rng: &mut SmallRng) -> ModelRequest {
         let local = ModelRequest::of_local_caller(catalog);
-        let any = ModelRequest {
-            tags: pick(rng, &[vec![], vec![], vec!["x"], vec!["Y"], vec!["x", "y"]]),
-            named_port: rng.random_bool(0.2),
-            node: rng.random_bool(0.1).then(|| pick(rng, &catalog.own.hosts).name()),
-            only_blue: rng.random_bool(0.2),
-            only_passing: rng.random_bool(0.3),
-            clusters: pick(
-                rng,
-                &[AskedClusters::Own, AskedClusters::Own, AskedClusters::Any, AskedClusters::Linked],
-            ),
-            ..local.clone()
-        };
+        let any = ModelRequest::draw(catalog, rng);
         let by_name = ModelRequest {
             tags: any.tags.iter().copied().take(usize::from(!any.named_port)).collect(),
             named_port: any.named_port,
@@ -136,8 +122,6 @@ impl Interface {
             Self::ClientChoice => ModelRequest { clusters: any.clusters, chooses_one: true, ..local },
             Self::Embedded => local,
             Self::EmbeddedChoice => ModelRequest { chooses_one: true, ..local },
-            Self::Resolve => ModelRequest { only_blue: false, ..any },
-            Self::Template => ModelRequest { only_blue: false, named_port: false, ..any },
         }
     }
 
@@ -148,9 +132,7 @@ impl Interface {
             found.map(|(it, weight)| format!("{} x{weight}", it.port(request.named_port))).collect()
         };
         match self {
-            Self::Dns(Rtype::SRV, _) | Self::Client | Self::Embedded | Self::Resolve | Self::Template => {
-                with_weights(0)
-            }
+            Self::Dns(Rtype::SRV, _) | Self::Client | Self::Embedded => with_weights(0),
             Self::Xds | Self::ClientChoice | Self::EmbeddedChoice => with_weights(1),
             Self::Http("ranked", _) => {
                 group.iter().map(|(it, weight)| format!("{} x{weight}", it.port(false))).collect()
@@ -193,23 +175,7 @@ impl ServingAgent {
     pub(super) fn start(catalog: &ModelCatalog) -> Self {
         let (agent, runtime) = (TestAgent::start(), Runtime::new().unwrap());
         let world = agent.world();
-        let (mut linked, reader) = ViewBuilder::new("far".to_owned(), NodeKey(0), 1_000_000);
-        linked.set_preference(catalog.settings);
-        world.clusters.lock().unwrap().insert("far".to_owned(), reader);
-        let link = LinkedCluster {
-            name: "far".to_owned(),
-            silent_since_unix_ms: None,
-            rtt: None,
-            live: 1,
-            services: 1,
-            speakers: Vec::new(),
-            through: Vec::new(),
-            is_stale: false,
-        };
-        world.edit(|builder| {
-            builder.set_preference(catalog.settings);
-            builder.set_clusters(vec![link]);
-        });
+        let linked = catalog.link(&world);
         let sockets = dns::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let options = Options { only_passing: catalog.dns_only_passing, ..Options::default() };
         let clusters = ClusterReader::new(world.context.view.clone(), world.context.requests.clone());
@@ -253,11 +219,7 @@ impl ServingAgent {
 
     pub(super) fn ask(&self, interface: Interface, request: &ModelRequest) -> Shown {
         let world = self.agent.world();
-        let cluster = match request.clusters {
-            AskedClusters::Own => "dc1",
-            AskedClusters::Linked => "far",
-            AskedClusters::Any => "any",
-        };
+        let cluster = request.clusters.name();
         let label = if request.named_port { Some("http.port") } else { request.tags.first().copied() };
         let name = label.map_or_else(|| "web".to_owned(), |label| format!("{label}.web"));
         let (client, view) = (self.client.in_cluster(cluster), world.context.view.load());
@@ -281,7 +243,7 @@ impl ServingAgent {
                     .collect()
             }
             Interface::Xds => {
-                let endpoints = self.runtime.block_on(crate::api::first_priority(&world, &name));
+                let endpoints = self.runtime.block_on(crate::serve::api::first_priority(&world, &name));
                 endpoints.into_iter().map(|(port, weight)| format!("{port} x{weight}")).collect()
             }
             Interface::Client => shown(self.runtime.block_on(client.resolve("web")).unwrap()),
@@ -292,8 +254,6 @@ impl ServingAgent {
             Interface::EmbeddedChoice => {
                 shown((0..16).filter_map(|_| crate::node::embed::members::choice(&view, "web")))
             }
-            Interface::Resolve => self.resolve(cluster, request),
-            Interface::Template => self.render(cluster, request),
         }
     }
 
@@ -318,39 +278,6 @@ impl ServingAgent {
             .collect();
         // Records after an alias are those of its target.
         if shown.contains("alias") { ["alias".to_owned()].into() } else { shown }
-    }
-
-    fn resolve(&self, cluster: &str, request: &ModelRequest) -> Shown {
-        let mut line = vec!["resolve", "web", "--format", "json", "--cluster", cluster];
-        line.extend(request.tags.iter().flat_map(|tag| ["--tag", tag]));
-        line.extend(request.node.iter().flat_map(|node| ["--node", node]));
-        line.extend(request.named_port.then_some("--port=http"));
-        line.extend(request.only_passing.then_some("--passing"));
-        let rows: Vec<Value> = serde_json::from_str(&self.command(&line)).unwrap_or_default();
-        rows.iter().map(|it| format!("{} x{}", it["port"], it["weight"])).collect()
-    }
-
-    fn render(&self, cluster: &str, request: &ModelRequest) -> Shown {
-        let node = request.node.as_ref().map(|node| format!(", node={node:?}")).unwrap_or_default();
-        let call = format!("service('web', tag={:?}, passing={}{node})", request.tags, request.only_passing);
-        let file = self.agent.socket().with_file_name("template");
-        std::fs::write(
-            &file,
-            format!("{{% for i in {call} %}}{{{{ i.port }}}} x{{{{ i.weight }}}},{{% endfor %}}"),
-        )
-        .unwrap();
-        let text = self.command(&["render", file.to_str().unwrap(), "-", "--once", "--cluster", cluster]);
-        text.trim().split_terminator(',').map(str::to_owned).collect()
-    }
-
-    fn command(&self, line: &[&str]) -> String {
-        let (socket, mut out) = (self.agent.socket(), Vec::new());
-        crate::cli::run(
-            [&["shoal"], line, &["--socket", socket.to_str().unwrap()]].concat(),
-            &mut out,
-            &mut Vec::new(),
-        );
-        String::from_utf8(out).unwrap()
     }
 }
 

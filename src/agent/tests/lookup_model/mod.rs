@@ -4,12 +4,15 @@
 //! the page written a second time, slowly and obviously. Between rounds of requests the catalog changes, so a cache that
 //! outlives a change or a waiter that is not woken shows as a difference too.
 //!
+//! The binary's `cli::tests::lookup_model` does the same for `shoal resolve` and templates.
+//!
 //! `SIM_SEEDS=250 cargo test -p shoal --lib lookup_model` makes 100,000 requests.
 
 mod catalog;
 mod interfaces;
 mod rule;
 
+use crate::serve::api::testing;
 use catalog::ModelCatalog;
 use interfaces::{Interface, ServingAgent};
 use rand::SeedableRng as _;

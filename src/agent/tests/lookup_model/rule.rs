@@ -1,8 +1,10 @@
 //! The rule of `docs/preference.md`, step by step as the page numbers them. It shares no code with the agent.
 
-use super::catalog::{AddressKind, HostState, ModelCatalog, ModelCluster, ModelInstance};
-use crate::model::CheckStatus;
-use crate::view::ZoneCallers;
+use super::catalog::{AddressKind, HostState, ModelCatalog, ModelCluster, ModelInstance, pick};
+use rand::RngExt as _;
+use rand::rngs::SmallRng;
+use shoal_protocol::model::CheckStatus;
+use shoal_view::view::ZoneCallers;
 use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +43,33 @@ pub(super) struct ModelRequest {
     pub(super) chooses_one: bool,
 }
 
+impl AskedClusters {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Own => "dc1",
+            Self::Linked => "far",
+            Self::Any => "any",
+        }
+    }
+}
+
 impl ModelRequest {
+    /// A request of a local caller that selects instances in any way.
+    pub(super) fn draw(catalog: &ModelCatalog, rng: &mut SmallRng) -> Self {
+        Self {
+            tags: pick(rng, &[vec![], vec![], vec!["x"], vec!["Y"], vec!["x", "y"]]),
+            named_port: rng.random_bool(0.2),
+            node: rng.random_bool(0.1).then(|| pick(rng, &catalog.own.hosts).name()),
+            only_blue: rng.random_bool(0.2),
+            only_passing: rng.random_bool(0.3),
+            clusters: pick(
+                rng,
+                &[AskedClusters::Own, AskedClusters::Own, AskedClusters::Any, AskedClusters::Linked],
+            ),
+            ..Self::of_local_caller(catalog)
+        }
+    }
+
     pub(super) fn of_local_caller(catalog: &ModelCatalog) -> Self {
         Self { has_zone_preference: catalog.settings.zone_callers != ZoneCallers::Xds, ..Self::default() }
     }

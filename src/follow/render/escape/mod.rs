@@ -34,7 +34,7 @@ const TEMPLATE_ENDINGS: [&str; 7] = ["j2", "jinja", "jinja2", "tmpl", "tpl", "te
 /// The language of a rendered file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum EscapeFormat {
+pub enum EscapeFormat {
     Haproxy,
     Nginx,
     Json,
@@ -52,10 +52,10 @@ impl EscapeFormat {
         ("plain", Self::Plain),
     ];
     /// The accepted names, for error messages.
-    pub(crate) const WANT: &str = "haproxy, nginx, json, shell or plain";
+    pub const WANT: &str = "haproxy, nginx, json, shell or plain";
 
     /// The format with this name.
-    pub(crate) fn parse(name: &str) -> Option<Self> {
+    pub fn parse(name: &str) -> Option<Self> {
         Self::NAMES.iter().find(|(known, _)| *known == name).map(|(_, format)| *format)
     }
 

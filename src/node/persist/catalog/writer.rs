@@ -5,8 +5,8 @@
 
 use super::{CatalogBlock, CatalogExtent, CatalogStamp, MAGIC, NAME, STAMP_END, remove};
 use crate::core::saved::{SavedRecord, UnsavedEntry};
-use crate::edge::disk::{DiskFile, OpenMode, disk};
-use crate::edge::task::{self, TaskThread};
+use crate::host::edge::disk::{DiskFile, OpenMode, disk};
+use crate::host::edge::task::{self, TaskThread};
 use crate::node::persist::{DataDir, format, journal};
 use crate::view::LastResorts;
 use serde::Serialize;

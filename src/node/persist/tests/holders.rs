@@ -6,13 +6,13 @@
 use super::{MOMENT, author};
 use crate::core::local::holders;
 use crate::core::{Agent, Config, Event, Identity};
-use crate::definition::service_registration;
 use crate::model::{
     CheckStatus, CheckTarget, FactTable, FileDefinitions, Generation, HolderClaim, HolderCommand,
     HolderPhase, HolderReceipt, HolderRole, InstanceId, Instant, LocalCommand, LocalState, ServiceDefinition,
     ServiceRecord,
 };
 use crate::node::clock::ClockReading;
+use crate::node::definition::service_registration;
 use crate::node::persist::holders::union;
 use crate::node::persist::saved::SavedFactTable;
 use crate::node::persist::{

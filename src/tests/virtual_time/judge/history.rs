@@ -1,7 +1,7 @@
 //! Judges the history at the end of a day, against what a witness on the host has seen.
 
 use super::DayRule;
-use crate::history::when::rfc_3339;
+use crate::serve::history::when::rfc_3339;
 use crate::virtual_time::host::DayHost;
 use crate::virtual_time::machine::machine;
 use crate::virtual_time::plan::{OutageKind, Workload};

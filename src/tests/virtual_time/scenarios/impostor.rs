@@ -4,11 +4,11 @@
 //! rules gets the same datagrams, and shows that they work.
 
 use super::*;
-use crate::api::access::Caller;
 use crate::model::{
     Entry, EntryKey, Generation, InstanceId, NodeId, NodeName, NodeRecord, PreparedQuery, ServiceName,
     ServiceRecord, TaggedAddress, Version,
 };
+use crate::serve::api::access::Caller;
 use crate::sim::{Impairment, Links};
 use crate::virtual_time::host::{key, protect_rule, service_key};
 use crate::virtual_time::machine::{machine, site};

@@ -1,7 +1,7 @@
 //! Restarts with the saved catalog.
 
 use super::*;
-use crate::edge::disk::{DiskFile, OpenMode, disk};
+use crate::host::edge::disk::{DiskFile, OpenMode, disk};
 use crate::virtual_time::disk::DiskFault::Slow;
 use crate::virtual_time::host::key;
 use crate::virtual_time::machine::{ip_of, machine};

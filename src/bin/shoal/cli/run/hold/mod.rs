@@ -1,0 +1,168 @@
+//! The instance that a command holds while it runs.
+//!
+//! The agent chooses the instance and derives it from its holders. This module only reports how far the command has
+//! come: [`readiness`] finds out when it can serve.
+
+mod port;
+mod readiness;
+
+use crate::cli::register::print_warning;
+use crate::cli::run::Heartbeat;
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+pub(in crate::cli) use port::is_served_by;
+use readiness::Readiness;
+use shoal::client::{
+    ClaimPhase, ClaimTerms, Claimant, Client, Error, ListenerOwner, Service, format_duration,
+};
+use shoal_protocol::model::phrases::NOT_SAVED;
+use std::convert::Infallible;
+use std::io::ErrorKind;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+/// Default TTL of the registration.
+const TTL: Duration = Duration::from_secs(10);
+/// Time limit for the call that starts draining, so that an unresponsive agent does not delay the signal.
+/// It is longer than the agent waits for a hanging disk.
+const DRAIN_CALL_MAX: Duration = Duration::from_secs(3);
+/// Time limit for the first registration, so that an agent that waits for its disk does not delay the command.
+const REGISTER_MAX: Duration = Duration::from_secs(5);
+
+/// Whether the end of a command should alert anybody.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::cli) enum CommandEnd {
+    /// It has succeeded, or was asked to stop.
+    Intended,
+    Crashed,
+}
+
+/// The instance that this command keeps registered.
+pub(in crate::cli) struct Hold {
+    client: Client,
+    claimant: Claimant,
+    readiness: Readiness,
+    /// The interval of heartbeats, if it is not the default.
+    every: Option<Duration>,
+    /// The time between the start of the drain and the signal to the command.
+    pub(in crate::cli) drain: Duration,
+}
+
+impl Hold {
+    /// Claims the instance. If the agent cannot save that at the moment, a note says so, and [`keep`](Self::keep) tries
+    /// it again.
+    pub(in crate::cli) async fn start(
+        args: &Heartbeat,
+        client: Client,
+        output: &mut Output<'_>,
+    ) -> Result<Self, CliFailure> {
+        let checks = args.checks.specs()?;
+        let has_checks = !checks.is_empty();
+        let attaches = !args.definition.is_given() && !has_checks;
+        let mut service =
+            checks.into_iter().fold(args.definition.clone().service(&args.target), Service::check);
+        // Without a TTL of its own, the holder gets the definition's TTL.
+        if let Some(ttl) = args.ttl.or((!attaches).then_some(TTL)) {
+            service = service.ttl(ttl);
+        }
+        if let Some(every) = args
+            .every
+            .filter(|every| args.ttl.or((!attaches).then_some(TTL)).is_some_and(|ttl| *every >= ttl))
+        {
+            output.note(format_args!(
+                "--every {} is not shorter than the TTL, so the instance turns critical between heartbeats",
+                format_duration(every)
+            ));
+        }
+        let (chooses_id, status, note) = (args.definition.id.is_none(), args.status, args.note.clone());
+        let terms = ClaimTerms { service, chooses_id, attaches, phase: ClaimPhase::Starting, status, note };
+        let (claimant, drain) = (Claimant::new(client.clone(), terms), args.drain.unwrap_or_default());
+        let readiness = Readiness::new(client.clone(), has_checks);
+        let hold = Self { client, claimant, readiness, every: args.every, drain };
+        let refused = match timeout(REGISTER_MAX, hold.first_claim()).await {
+            Ok(Ok(())) => None,
+            Ok(Err(error)) if is_temporary(&error) || (args.start_without_agent && is_down(&error)) => {
+                Some(error.to_string())
+            }
+            Ok(Err(Error::Api { status: 409, message })) => return Err(CliFailure::usage(message)),
+            Ok(Err(error)) => return Err(error.into()),
+            Err(_) => Some("the agent has not saved it in time; its disk may hang".to_owned()),
+        };
+        if let Some(why) = refused.filter(|_| hold.claimant.standing().is_none()) {
+            output.note(format_args!("{} is not registered yet: {why}; retrying", hold.claimant.id()));
+        } else if !output.is_quiet() {
+            print_warning(&hold.client, output);
+        }
+        Ok(hold)
+    }
+
+    async fn first_claim(&self) -> Result<(), Error> {
+        self.claimant.claim().await?;
+        if self.readiness.is_ready_before_start(&self.claimant).await {
+            self.claimant.claim().await?;
+        }
+        Ok(())
+    }
+
+    /// Sends heartbeats, and reports when the command is ready.
+    pub(in crate::cli) async fn keep(&self, notes: mpsc::UnboundedSender<String>) -> Infallible {
+        let note = |text: String| drop(notes.send(text));
+        tokio::select! {
+            never = self.claimant.send_heartbeats(self.every, |change| note(change.to_string())) => never,
+            never = self.readiness.watch(&self.claimant, note) => never,
+        }
+    }
+
+    /// Takes the command out of lookups. An agent that does not answer delays this only by a time limit.
+    pub(in crate::cli) async fn begin_drain(&self, output: &mut Output<'_>) {
+        self.claimant.advance(ClaimPhase::Draining, ListenerOwner::Unknown);
+        match timeout(DRAIN_CALL_MAX, self.claimant.claim()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(e)) => output.note(format_args!("cannot drain {}: {e}", self.claimant.id())),
+            Err(_) => {
+                output.note(format_args!("cannot drain {}: the agent does not answer", self.claimant.id()))
+            }
+        }
+    }
+
+    /// `reason` is for the agent's history.
+    pub(in crate::cli) async fn release(
+        &self,
+        end: CommandEnd,
+        exit: Option<std::process::ExitStatus>,
+        reason: &str,
+        output: &mut Output<'_>,
+    ) {
+        // An earlier response may have left one.
+        self.client.take_warning();
+        let released = match end {
+            CommandEnd::Intended => self.claimant.release_because(reason).await,
+            CommandEnd::Crashed => self.claimant.release_after_crash(reason, exit).await,
+        };
+        print_warning(&self.client, output);
+        if let Err(e) = released {
+            output.note(format_args!(
+                "cannot deregister {}, which turns critical after its TTL: {e}",
+                self.claimant.id()
+            ));
+        }
+    }
+}
+
+/// Whether the agent may answer later. It never would if this user may not open its socket.
+fn is_down(error: &Error) -> bool {
+    let is_denied =
+        matches!(error, Error::NoAgent { source, .. } if source.kind() == ErrorKind::PermissionDenied);
+    error.is_unreachable() && !is_denied
+}
+
+/// Whether the agent refuses a registration only at the moment: it cannot save it, or is too busy.
+fn is_temporary(error: &Error) -> bool {
+    match error {
+        Error::Timeout { .. } | Error::Api { status: 503, .. } => true,
+        // Other errors with this status are final.
+        Error::Api { status: 500, message } => message.contains(NOT_SAVED),
+        _ => false,
+    }
+}

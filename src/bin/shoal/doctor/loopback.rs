@@ -1,0 +1,70 @@
+//! Finds the local servers that listen only on loopback, where their checks pass while callers are refused.
+//!
+//! It reads the kernel's table of listeners. Monitors run the plain doctor regularly, so it must not connect to any server.
+
+use super::finding::{DoctorFinding, FindingName, Severity};
+use shoal::client::{Client, Error, Health};
+use shoal::host::os::listeners::{ListeningSocket, TcpListeners};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::slice;
+
+/// Reports the usable instances of this host whose port is open only on loopback. `node` is the agent's address.
+pub(crate) async fn loopback_only(client: &Client, node: IpAddr) -> Result<Vec<DoctorFinding>, Error> {
+    let (services, checks) = (client.local_services().await?, client.local_checks().await?);
+    let mut listeners: BTreeMap<u16, Vec<ListeningSocket>> = BTreeMap::new();
+    for socket in TcpListeners::current() {
+        listeners.entry(socket.address.port()).or_default().push(socket);
+    }
+    // The ID is empty for a check of the node.
+    let failing = checks.values().filter(|check| Health::of(slice::from_ref(*check)) > Health::Warning);
+    let unusable: BTreeSet<&str> = failing.map(|check| check.service_id.as_str()).collect();
+    let mut findings = Vec::new();
+    for service in services.values() {
+        let ip = if service.address.is_empty() { Ok(node) } else { service.address.parse() };
+        let (Ok(ip), Some(bound)) = (ip, listeners.get(&service.port)) else { continue };
+        let is_usable = !unusable.contains("") && !unusable.contains(service.id.as_str());
+        // Only an address of this host can be bound. The command may run in a container, or the instance elsewhere.
+        if is_usable && accepts_only_on_loopback(bound, ip) && UdpSocket::bind((ip, 0)).is_ok() {
+            findings.push(
+                DoctorFinding::new(FindingName::ListensOnLoopback, Severity::Warning, &service.id)
+                    .seen(format!(
+                        "port {} accepts connections on loopback, but refuses them at {ip}",
+                        service.port
+                    ))
+                    .means("its own checks pass, but it does not listen at the address for callers")
+                    .remedy(format!("make the server listen on {ip} or on all addresses")),
+            );
+        }
+    }
+    Ok(findings)
+}
+
+/// Whether these listeners accept connections to loopback, and refuse those to `ip`.
+fn accepts_only_on_loopback(bound: &[ListeningSocket], ip: IpAddr) -> bool {
+    let accepts = |ip: IpAddr| bound.iter().any(|socket| socket.serves(ip));
+    !accepts(ip) && (accepts(Ipv4Addr::LOCALHOST.into()) || accepts(Ipv6Addr::LOCALHOST.into()))
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+    use std::net::{TcpListener, TcpStream};
+
+    #[test]
+    fn table_of_listeners_agrees_with_real_connections() {
+        let addresses = ["127.0.0.1", "127.0.0.2", "0.0.0.0", "::1", "::ffff:127.0.0.1"];
+        // A host may lack IPv6.
+        for listener in addresses.iter().filter_map(|ip| TcpListener::bind((*ip, 0)).ok()) {
+            let own = listener.local_addr().expect("is bound");
+            let mut bound = TcpListeners::current();
+            bound.retain(|socket| socket.address.port() == own.port());
+            let connects = |ip: &str| TcpStream::connect((ip, own.port())).is_ok();
+            assert_eq!(
+                accepts_only_on_loopback(&bound, [127, 0, 0, 2].into()),
+                !connects("127.0.0.2") && (connects("127.0.0.1") || connects("::1")),
+                "{own}"
+            );
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! The result of an exploration, as a table and as JSON. `docs/reference/explore.md` lists the fields.
+
+use super::ExploreArgs;
+use super::file::Application;
+use super::plan::{self, FaultKind};
+use super::trial::{CalmRun, TrialResult};
+use super::verdict::{FaultOutcome, Verdict};
+use crate::console::table::{TextTable, cut};
+use crate::sandbox::timeline::TimelineEntry;
+use anyhow::Context as _;
+use serde::Serialize;
+use shoal::host::os::shell_word;
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, Write};
+use std::path::PathBuf;
+use tempfile::TempDir;
+
+const ERROR_CHARS_MAX: usize = 80;
+
+#[derive(Serialize)]
+pub(super) struct FaultRow {
+    fault: String,
+    #[serde(flatten)]
+    outcome: FaultOutcome,
+    pub(super) accepted: bool,
+    /// The verdict of a first trial, if only that one was worse than accepted.
+    first_verdict: Option<Verdict>,
+    timeline: Vec<TimelineEntry>,
+    /// The host that was hit, unless only its agent was.
+    #[serde(skip)]
+    lost_host: Option<usize>,
+    #[serde(skip)]
+    has_collided: bool,
+    #[serde(skip)]
+    logs: TempDir,
+}
+
+impl FaultRow {
+    pub(super) fn new(accepts: Verdict, first: TrialResult, second: Option<TrialResult>) -> Self {
+        let first_verdict = first.outcome.verdict;
+        let TrialResult { fault, label, outcome, timeline, logs, has_collided, .. } = second.unwrap_or(first);
+        Self {
+            fault: label,
+            accepted: outcome.verdict <= accepts,
+            first_verdict: (first_verdict > accepts && outcome.verdict <= accepts).then_some(first_verdict),
+            outcome,
+            timeline,
+            lost_host: (fault.kind != FaultKind::KillAgent).then_some(fault.target),
+            has_collided,
+            logs,
+        }
+    }
+
+    fn cells(&self) -> [String; 6] {
+        let FaultOutcome { verdict, probes, failed, slow, worst_s, last_failure_s, fault_s, error } =
+            &self.outcome;
+        let error = error.as_deref().map(|error| cut(error, ERROR_CHARS_MAX));
+        let mut note = match (verdict, last_failure_s, error) {
+            (Verdict::Recovers, Some(last_s), Some(error)) => format!("{error}, until {last_s:.1} s"),
+            (Verdict::Down, Some(last_s), Some(error)) if last_s - fault_s > 5.0 => {
+                format!("{error}, until {:.0} s after the repair", last_s - fault_s)
+            }
+            (Verdict::Down, _, Some(error)) => format!("{error}, until the repair"),
+            (Verdict::Stuck, _, Some(error)) => format!("{error}, even after the repair"),
+            _ => String::new(),
+        };
+        if let Some(first) = self.first_verdict {
+            note = format!("(a first trial: {}) {note}", first.as_str());
+        }
+        [
+            self.fault.clone(),
+            verdict.as_str().to_owned(),
+            format!("{failed}/{probes}"),
+            slow.to_string(),
+            format!("{worst_s:.1} s"),
+            note,
+        ]
+    }
+
+    fn print_timeline(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(out)?;
+        self.timeline.iter().try_for_each(|entry| writeln!(out, "{}", entry.line()))
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct ExploreReport {
+    /// Pairs of a caller and the host that it calls, without a fault.
+    calls: Vec<[String; 2]>,
+    /// The hosts that no fault hit, and that are not like one that was hit.
+    untested: Vec<String>,
+    notes: Vec<String>,
+    pub(super) faults: Vec<FaultRow>,
+    /// These two are for the first fault that is not accepted.
+    logs: Option<PathBuf>,
+    repeat: Option<String>,
+}
+
+impl ExploreReport {
+    /// Also saves the logs.
+    pub(super) fn new(
+        application: &Application,
+        args: &ExploreArgs,
+        calm: CalmRun,
+        faults: Vec<FaultRow>,
+    ) -> anyhow::Result<Self> {
+        let links = plan::probed_links(application, &calm.traffic);
+        let is_tested = |host: &usize| {
+            application.is_entrance(*host)
+                || links.iter().any(|(from, to)| {
+                    [from, to].iter().any(|end| application.kind(**end) == application.kind(*host))
+                })
+        };
+        let untested = (0..application.hosts.len()).filter(|host| !is_tested(host));
+        let mut notes = calm.notes;
+        let lost: BTreeSet<&str> = faults
+            .iter()
+            .filter(|row| !row.accepted)
+            .filter_map(|row| row.lost_host)
+            .map(|host| application.name(host))
+            .collect();
+        for (service, host) in calm.instances.iter().filter(|(_, host)| lost.contains(host.as_str())) {
+            if calm.instances.iter().filter(|(other, _)| other == service).count() == 1 {
+                notes.push(format!("{service} has no other instance than on {host}; if that is intended, give that host accept = \"down\""));
+            }
+        }
+        if faults.iter().any(|row| row.has_collided) {
+            notes.push(
+                "some trials started only alone: keep each server's files in $SANDBOX_DISK, or pass --jobs 1"
+                    .to_owned(),
+            );
+        }
+        if links.is_empty() {
+            notes.push(
+                "the probe causes no traffic between hosts, so there is almost nothing to try".to_owned(),
+            );
+        }
+        let first_bad = faults.iter().find(|row| !row.accepted);
+        if let Some(row) = first_bad {
+            save_logs(row, args).with_context(|| format!("cannot write to {}", args.logs.display()))?;
+        }
+        Ok(Self {
+            calls: links
+                .iter()
+                .map(|(from, to)| [*from, *to].map(|host| application.name(host).to_owned()))
+                .collect(),
+            untested: untested.map(|host| application.name(host).to_owned()).collect(),
+            notes,
+            logs: first_bad.map(|_| args.logs.clone()),
+            repeat: first_bad.map(|row| repeating_command(args, &row.fault)),
+            faults,
+        })
+    }
+
+    pub(super) fn print(&self, with_timelines: bool, out: &mut dyn Write) -> io::Result<()> {
+        write!(out, "Without a fault, every probe succeeds.")?;
+        for calls in self.calls.chunk_by(|one, other| one[0] == other[0]) {
+            let called = Vec::from_iter(calls.iter().map(|[_, to]| to.as_str()));
+            write!(out, " {} calls {}.", calls[0][0], called.join(", "))?;
+        }
+        if !self.untested.is_empty() {
+            write!(out, " Not tested, for lack of traffic: {}.", self.untested.join(", "))?;
+        }
+        let mut table = TextTable::new(&["FAULT", "RESULT", "FAILED", "SLOW", "WORST", "ERROR"]);
+        self.faults.iter().for_each(|row| table.row(&row.cells()));
+        writeln!(out, "\n\n{}", table.to_string().trim_end())?;
+        self.notes.iter().try_for_each(|note| writeln!(out, "\nNote: {note}."))?;
+        let bad: Vec<&FaultRow> = self.faults.iter().filter(|row| !row.accepted).collect();
+        if with_timelines {
+            self.faults.iter().try_for_each(|row| row.print_timeline(out))?;
+        } else if let Some(first) = bad.first() {
+            writeln!(
+                out,
+                "\nFaults that are worse than accepted: {} of {}. The first:",
+                bad.len(),
+                self.faults.len()
+            )?;
+            first.print_timeline(out)?;
+        }
+        if let Some((logs, repeat)) = self.logs.as_ref().zip(self.repeat.as_ref()) {
+            writeln!(out, "\nThe logs are in {}. To repeat it:\n  {repeat}", logs.display())?;
+        }
+        Ok(())
+    }
+}
+
+fn save_logs(row: &FaultRow, args: &ExploreArgs) -> io::Result<()> {
+    fs::create_dir_all(&args.logs)?;
+    for log in fs::read_dir(row.logs.path())? {
+        let log = log?;
+        fs::copy(log.path(), args.logs.join(log.file_name()))?;
+    }
+    Ok(())
+}
+
+fn repeating_command(args: &ExploreArgs, fault: &str) -> String {
+    let mut command = format!(
+        "shoal sandbox explore {} --only {}",
+        shell_word(&args.file.to_string_lossy()),
+        shell_word(fault)
+    );
+    if args.profile != "lan" {
+        command += &format!(" --profile {}", args.profile);
+    }
+    if args.hold.as_millis() != 5_000 {
+        command += &format!(" --hold {}ms", args.hold.as_millis());
+    }
+    if args.deadline.as_millis() != 4_000 {
+        command += &format!(" --deadline {}ms", args.deadline.as_millis());
+    }
+    command
+}

@@ -1,0 +1,185 @@
+//! Records what happens in a sandbox, in one list: faults, exits of applications, and changes of what lookups return.
+//!
+//! The agents' own history cannot serve for this. It lacks the faults, its lines about checks bury the rest, and a dead host's
+//! is out of reach.
+
+use crate::console::table::on_one_line;
+use serde::{Deserialize, Serialize};
+use shoal::client::Client;
+use shoal_types::api::RoutingRow;
+use shoal_view::view::ViewReader;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// A further entry replaces the oldest.
+const ENTRIES_MAX: usize = 200;
+/// Hosts that see the same change within this time share an entry.
+const MERGE_WITHIN_S: f64 = 0.1;
+const COMPARE_EVERY: Duration = Duration::from_millis(20);
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct TimelineEntry {
+    pub(super) at_s: f64,
+    /// The hosts on which it happened. A fault has none.
+    pub(super) hosts: BTreeSet<String>,
+    pub(super) text: String,
+}
+
+/// The response of the control API.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct TimelineCopy {
+    pub(super) now_s: f64,
+    /// The number of earlier entries.
+    pub(super) dropped: u64,
+    pub(super) entries: VecDeque<TimelineEntry>,
+}
+
+#[derive(Default)]
+struct TimelineState {
+    copy: TimelineCopy,
+    /// What each host's lookup of each service returned last.
+    lookups: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+#[derive(Clone)]
+pub(super) struct Timeline {
+    began: Instant,
+    state: Arc<Mutex<TimelineState>>,
+}
+
+impl Timeline {
+    pub(super) fn new() -> Self {
+        Self { began: Instant::now(), state: Arc::default() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, TimelineState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn copy(&self) -> TimelineCopy {
+        TimelineCopy { now_s: self.began.elapsed().as_secs_f64(), ..self.state().copy.clone() }
+    }
+
+    pub(super) fn record_fault(&self, text: &str) {
+        tracing::info!("{text}");
+        self.state().copy.add(self.began.elapsed().as_secs_f64(), None, text);
+    }
+
+    pub(super) fn record(&self, host: &str, text: &str) {
+        self.state().copy.add(self.began.elapsed().as_secs_f64(), Some(host), text);
+    }
+
+    /// Records the changes of a host's lookups, until this future is dropped. The `view` only says when to ask.
+    pub(super) async fn follow(self, host: String, client: Client, view: ViewReader) {
+        let mut compared = None;
+        loop {
+            let index = Some(view.load().index());
+            if index != compared
+                && let Ok((rows, _)) = client.get_with_index::<Vec<RoutingRow>>("/v1/shoal/routing").await
+                && client.incomplete_catalog().is_none()
+            {
+                compared = index;
+                self.compare(&host, describe_services(&rows));
+            }
+            sleep(COMPARE_EVERY).await;
+        }
+    }
+
+    fn compare(&self, host: &str, services: BTreeMap<String, String>) {
+        let before = self.state().lookups.insert(host.to_owned(), services.clone()).unwrap_or_default();
+        for name in before.keys().filter(|name| !services.contains_key(*name)) {
+            self.record(host, &format!("{name} has no instance"));
+        }
+        for (_, text) in services.iter().filter(|(name, text)| before.get(*name) != Some(text)) {
+            self.record(host, text);
+        }
+    }
+}
+
+impl TimelineCopy {
+    pub(super) fn add(&mut self, at_s: f64, host: Option<&str>, text: &str) {
+        let text = on_one_line(text);
+        let recent = self.entries.iter_mut().rev().take_while(|entry| at_s - entry.at_s < MERGE_WITHIN_S);
+        // An entry never moves in front of a fault, or of an earlier entry of its own host.
+        let mut open = recent.take_while(|entry| {
+            !entry.hosts.is_empty() && host.is_some_and(|host| !entry.hosts.contains(host))
+        });
+        if let Some(same) = open.find(|entry| entry.text == text) {
+            same.hosts.extend(host.map(str::to_owned));
+            return;
+        }
+        if self.entries.len() >= ENTRIES_MAX {
+            self.entries.pop_front();
+            self.dropped += 1;
+        }
+        self.entries.push_back(TimelineEntry {
+            at_s,
+            hosts: host.into_iter().map(str::to_owned).collect(),
+            text,
+        });
+    }
+
+    /// Ends with an empty line, unless nothing has happened.
+    pub(super) fn show(&self) -> String {
+        let dropped = (self.dropped > 0).then(|| format!("({} earlier entries)\n", self.dropped));
+        let lines = dropped.into_iter().chain(self.entries.iter().map(|entry| entry.line() + "\n"));
+        lines.chain((!self.entries.is_empty()).then(|| "\n".to_owned())).collect()
+    }
+}
+
+impl TimelineEntry {
+    pub(super) fn line(&self) -> String {
+        let hosts = Vec::from_iter(self.hosts.iter().map(String::as_str)).join(", ");
+        format!("{:5.1} s  {hosts}{}{}", self.at_s, if hosts.is_empty() { "" } else { ": " }, self.text)
+    }
+}
+
+/// For each service, a text such as `cache is on c2 (c1: silent)`.
+fn describe_services(rows: &[RoutingRow]) -> BTreeMap<String, String> {
+    let mut services: BTreeMap<&str, [BTreeSet<String>; 2]> = BTreeMap::new();
+    for RoutingRow { service, node, routing, .. } in rows {
+        let [returned, excluded] = services.entry(service).or_default();
+        match &routing.left_out {
+            None => returned.insert(node.clone()),
+            Some(why) => excluded.insert(format!("{node}: {why}")),
+        };
+    }
+    let describe = |(name, lists): (&str, [BTreeSet<String>; 2])| {
+        let [returned, excluded] = lists.map(|list| Vec::from_iter(list).join(", "));
+        let returned = if returned.is_empty() { "no host" } else { &returned };
+        let excluded = if excluded.is_empty() { excluded } else { format!(" ({excluded})") };
+        (name.to_owned(), format!("{name} is on {returned}{excluded}"))
+    };
+    services.into_iter().map(describe).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_share_an_entry_unless_that_would_change_their_order() {
+        let mut timeline = TimelineCopy::default();
+        for (at_s, host, text) in [
+            (1.0, Some("a"), "up"),
+            (1.01, Some("b"), "down"),
+            (1.02, Some("c"), "up"),
+            (1.03, Some("b"), "up"),
+            (1.04, None, "heal"),
+            (1.05, Some("d"), "up"),
+        ] {
+            timeline.add(at_s, host, text);
+        }
+        let lines = Vec::from_iter(timeline.entries.iter().map(|entry| entry.line()[9..].to_owned()));
+        assert_eq!(lines, ["a, c: up", "b: down", "b: up", "heal", "d: up"]);
+    }
+
+    #[test]
+    fn timeline_keeps_its_latest_entries() {
+        let mut timeline = TimelineCopy::default();
+        (0..205).for_each(|second| timeline.add(second.into(), None, "heal"));
+        assert!(timeline.show().starts_with("(5 earlier entries)\n  5.0 s  heal\n"));
+    }
+}

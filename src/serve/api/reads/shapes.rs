@@ -1,0 +1,562 @@
+//! The objects of Consul's API, as they are serialized.
+//!
+//! They borrow their data from a view, and convert it to text only when they are serialized. So an element that
+//! a filter drops costs little. The names of fields, and which fields are omitted when empty, are those that
+//! clients decode.
+
+use crate::model;
+use crate::model::{LocalCheck, MemberStatus, NodeId, Port, ServiceRecord, ServiceText};
+use crate::view;
+use serde::{Serialize, Serializer};
+use shoal_types::{LOOPBACK_CHECK, STANDBY_CHECK};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+
+/// An object that is always empty.
+#[derive(Serialize, Clone, Copy)]
+pub(crate) struct Empty {}
+
+/// Mesh settings. No instance has any, but clients require the object.
+#[derive(Serialize, Clone, Copy)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Proxy {
+    mode: &'static str,
+    mesh_gateway: Empty,
+    expose: Empty,
+}
+
+const PROXY: Proxy = Proxy { mode: "", mesh_gateway: Empty {}, expose: Empty {} };
+
+#[derive(Serialize, Clone, Copy)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct WeightsJson {
+    passing: u16,
+    warning: u16,
+}
+
+impl WeightsJson {
+    fn of(weights: model::Weights) -> Self {
+        Self { passing: weights.passing, warning: weights.warning }
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct TaggedAddressJson<'a> {
+    address: &'a str,
+    port: u16,
+}
+
+/// One of the named ports of a service.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct NamedPortJson {
+    name: String,
+    port: u16,
+    default: bool,
+}
+
+fn named_ports(record: &ServiceText<'_>) -> Vec<NamedPortJson> {
+    let ports = model::named_ports(&record.extensions).into_iter();
+    ports.map(|p| NamedPortJson { name: p.name, port: p.port, default: p.is_default }).collect()
+}
+
+/// `Locality` of an instance.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RegionAndZone {
+    region: String,
+    zone: String,
+}
+
+fn locality(record: &ServiceText<'_>) -> Option<RegionAndZone> {
+    model::ServiceLocality::of(&record.extensions)
+        .map(|it| RegionAndZone { region: it.region, zone: it.zone })
+}
+
+/// Addresses of an instance by tag.
+pub(crate) struct TaggedAddressesJson<'a> {
+    hosts: Vec<(&'a str, (&'a str, Port))>,
+    urls: BTreeMap<String, model::TaggedAddress>,
+}
+
+impl<'a> TaggedAddressesJson<'a> {
+    fn new(hosts: Vec<(&'a str, (&'a str, Port))>, extensions: &model::Extensions) -> Self {
+        Self { hosts, urls: model::tagged_urls(extensions) }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.hosts.is_empty() && self.urls.is_empty()
+    }
+}
+
+impl Serialize for TaggedAddressesJson<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let hosts = self.hosts.iter().copied().filter(|(tag, _)| !self.urls.contains_key(*tag));
+        let urls = self.urls.iter().map(|(tag, it)| (tag.as_str(), (it.address.as_str(), it.port)));
+        serializer.collect_map(
+            hosts.chain(urls).map(|(tag, (address, port))| (tag, TaggedAddressJson { address, port })),
+        )
+    }
+}
+
+/// Metadata of an instance, in the order of keys.
+pub(crate) struct Meta<'a>(Vec<(&'a str, &'a str)>);
+
+impl Serialize for Meta<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().copied())
+    }
+}
+
+/// A node's address under the tags that Consul uses.
+pub(crate) struct NodeAddresses(IpAddr);
+
+impl Serialize for NodeAddresses {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (lan, wan) = match self.0 {
+            IpAddr::V4(_) => ("lan_ipv4", "wan_ipv4"),
+            IpAddr::V6(_) => ("lan_ipv6", "wan_ipv6"),
+        };
+        serializer.collect_map(["lan", lan, "wan", wan].map(|tag| (tag, self.0)))
+    }
+}
+
+/// The identifier of a node as text.
+pub(crate) struct IdText(NodeId);
+
+impl Serialize for IdText {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&self.0)
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct NodeJson<'a> {
+    #[serde(rename = "ID")]
+    id: IdText,
+    node: &'a str,
+    address: IpAddr,
+    datacenter: &'a str,
+    tagged_addresses: NodeAddresses,
+    meta: &'a BTreeMap<String, String>,
+    create_index: u64,
+    modify_index: u64,
+}
+
+impl<'a> NodeJson<'a> {
+    pub(crate) fn new(node: &'a view::Node, datacenter: &'a str) -> Self {
+        let record = &node.record;
+        Self {
+            id: IdText(record.id),
+            node: record.name.as_str(),
+            address: record.addr.ip(),
+            datacenter,
+            tagged_addresses: NodeAddresses(record.addr.ip()),
+            meta: &record.tags,
+            create_index: node.create_index,
+            modify_index: node.modify_index,
+        }
+    }
+}
+
+/// An instance in answers of catalog and health.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct NodeService<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    service: &'a str,
+    tags: Vec<&'a str>,
+    address: &'a str,
+    #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
+    tagged_addresses: TaggedAddressesJson<'a>,
+    meta: Meta<'a>,
+    port: u16,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ports: Vec<NamedPortJson>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    socket_path: &'a str,
+    weights: WeightsJson,
+    enable_tag_override: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<RegionAndZone>,
+    /// Only if it is not the default, so that other responses stay as Consul's are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    on_agent_failure: Option<&'static str>,
+    proxy: Proxy,
+    connect: Empty,
+    peer_name: &'static str,
+    create_index: u64,
+    modify_index: u64,
+}
+
+impl<'a> NodeService<'a> {
+    pub(crate) fn new(instance: &'a view::Instance) -> Self {
+        let record = instance.record.read();
+        let (ports, locality) = (named_ports(&record), locality(&record));
+        let is_critical =
+            instance.record.port_to_check(Ipv4Addr::UNSPECIFIED.into()) == model::PortToCheck::Forbidden;
+        Self {
+            id: record.id,
+            service: record.name,
+            tags: record.tags,
+            address: record.address,
+            tagged_addresses: TaggedAddressesJson::new(record.tagged_addresses, &record.extensions),
+            meta: Meta(record.meta),
+            port: record.port,
+            ports,
+            socket_path: record.socket_path,
+            weights: WeightsJson::of(record.weights),
+            enable_tag_override: record.enable_tag_override,
+            locality,
+            on_agent_failure: is_critical.then_some("critical"),
+            proxy: PROXY,
+            connect: Empty {},
+            peer_name: "",
+            create_index: instance.create_index,
+            modify_index: instance.modify_index,
+        }
+    }
+}
+
+/// An instance of this host in answers of `agent/*`.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct AgentService<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    service: &'a str,
+    tags: Vec<&'a str>,
+    meta: Meta<'a>,
+    port: u16,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ports: Vec<NamedPortJson>,
+    address: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    socket_path: &'a str,
+    #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
+    tagged_addresses: TaggedAddressesJson<'a>,
+    weights: WeightsJson,
+    enable_tag_override: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<RegionAndZone>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) content_hash: Option<String>,
+    datacenter: &'a str,
+}
+
+impl<'a> AgentService<'a> {
+    pub(crate) fn new(record: ServiceText<'a>, datacenter: &'a str) -> Self {
+        let (ports, locality) = (named_ports(&record), locality(&record));
+        Self {
+            id: record.id,
+            service: record.name,
+            tags: record.tags,
+            meta: Meta(record.meta),
+            port: record.port,
+            ports,
+            address: record.address,
+            socket_path: record.socket_path,
+            tagged_addresses: TaggedAddressesJson::new(record.tagged_addresses, &record.extensions),
+            weights: WeightsJson::of(record.weights),
+            enable_tag_override: record.enable_tag_override,
+            locality,
+            content_hash: None,
+            datacenter,
+        }
+    }
+}
+
+/// An instance with its node in one flat object, as in answers of `catalog/service`.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ServiceNode<'a> {
+    #[serde(rename = "ID")]
+    id: IdText,
+    node: &'a str,
+    address: IpAddr,
+    datacenter: &'a str,
+    tagged_addresses: NodeAddresses,
+    node_meta: &'a BTreeMap<String, String>,
+    service_kind: &'static str,
+    #[serde(rename = "ServiceID")]
+    service_id: &'a str,
+    service_name: &'a str,
+    service_tags: Vec<&'a str>,
+    service_address: &'a str,
+    #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
+    service_tagged_addresses: TaggedAddressesJson<'a>,
+    service_weights: WeightsJson,
+    service_meta: Meta<'a>,
+    service_port: u16,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    service_ports: Vec<NamedPortJson>,
+    service_socket_path: &'a str,
+    service_enable_tag_override: bool,
+    service_proxy: Proxy,
+    service_connect: Empty,
+    service_locality: Option<RegionAndZone>,
+    create_index: u64,
+    modify_index: u64,
+}
+
+impl<'a> ServiceNode<'a> {
+    pub(crate) fn new(node: &'a view::Node, instance: &'a view::Instance, datacenter: &'a str) -> Self {
+        let record = instance.record.read();
+        let ip = node.record.addr.ip();
+        let (service_ports, service_locality) = (named_ports(&record), locality(&record));
+        Self {
+            id: IdText(node.record.id),
+            node: node.record.name.as_str(),
+            address: ip,
+            datacenter,
+            tagged_addresses: NodeAddresses(ip),
+            node_meta: &node.record.tags,
+            service_kind: "",
+            service_id: record.id,
+            service_name: record.name,
+            service_tags: record.tags,
+            service_address: record.address,
+            service_tagged_addresses: TaggedAddressesJson::new(record.tagged_addresses, &record.extensions),
+            service_weights: WeightsJson::of(record.weights),
+            service_meta: Meta(record.meta),
+            service_port: record.port,
+            service_ports,
+            service_socket_path: record.socket_path,
+            service_enable_tag_override: record.enable_tag_override,
+            service_proxy: PROXY,
+            service_connect: Empty {},
+            service_locality,
+            create_index: instance.create_index,
+            modify_index: instance.modify_index,
+        }
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct HealthCheck<'a> {
+    node: &'a str,
+    #[serde(rename = "CheckID")]
+    check_id: &'a str,
+    name: &'a str,
+    status: &'static str,
+    notes: &'a str,
+    output: &'a str,
+    #[serde(rename = "ServiceID")]
+    service_id: &'a str,
+    service_name: &'a str,
+    service_tags: Vec<&'a str>,
+    r#type: &'a str,
+    interval: &'a str,
+    timeout: &'a str,
+    exposed_port: u16,
+    definition: Empty,
+    create_index: u64,
+    modify_index: u64,
+}
+
+impl<'a> HealthCheck<'a> {
+    /// A check of a node or of the given instance.
+    pub(crate) fn new(
+        node: &'a view::Node,
+        instance: Option<&'a view::Instance>,
+        check: &'a view::Check,
+    ) -> Self {
+        let record = check.record.read();
+        Self {
+            node: node.record.name.as_str(),
+            check_id: record.id,
+            name: record.name,
+            status: record.status.as_str(),
+            notes: record.notes,
+            output: record.output,
+            service_id: record.service_id.unwrap_or(""),
+            service_name: instance.map_or("", |i| i.record.name()),
+            service_tags: instance.map_or_else(Vec::new, |i| i.record.tags().collect()),
+            r#type: record.kind,
+            interval: record.interval,
+            timeout: record.timeout,
+            exposed_port: 0,
+            definition: Empty {},
+            create_index: check.create_index,
+            modify_index: check.modify_index,
+        }
+    }
+
+    /// `serfHealth` for a list of checks. Silence counts as a modification, because the watches of Consul's Go library, which
+    /// Traefik uses, ignore a new index if the list is the same.
+    pub(crate) fn of_agent(node: &'a view::Node) -> Self {
+        Self {
+            modify_index: node.serf.modify_index.max(node.silence_index),
+            ..Self::new(node, None, &node.serf)
+        }
+    }
+
+    /// A check of this host, with its latest output.
+    pub(crate) fn local(node: &'a str, service: Option<&'a ServiceRecord>, check: &'a LocalCheck) -> Self {
+        let definition = &*check.definition;
+        Self {
+            node,
+            check_id: definition.id.as_str(),
+            name: &definition.name,
+            status: check.status.as_str(),
+            notes: &definition.notes,
+            output: &check.output,
+            service_id: definition.service_id.as_ref().map_or("", |id| id.as_str()),
+            service_name: service.map_or("", |s| s.name.as_str()),
+            service_tags: service.map_or_else(Vec::new, |s| s.tags.iter().map(String::as_str).collect()),
+            r#type: definition.kind.as_str(),
+            interval: &definition.interval,
+            timeout: &definition.timeout,
+            exposed_port: 0,
+            definition: Empty {},
+            create_index: 0,
+            modify_index: 0,
+        }
+    }
+}
+
+/// Why lookups exclude an instance whose own checks may pass.
+#[derive(Clone, Copy)]
+pub(crate) enum LookupExclusion {
+    Standby,
+    Loopback,
+}
+
+/// An instance with its node and all checks that affect its health.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ServiceEntry<'a> {
+    node: NodeJson<'a>,
+    service: NodeService<'a>,
+    checks: Vec<HealthCheck<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rank: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    left_out: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    weight: Option<u16>,
+}
+
+impl<'a> ServiceEntry<'a> {
+    pub(crate) fn ranked(self, rank: view::InstanceRank, weight: u16) -> Self {
+        Self { rank: Some(rank.group), left_out: rank.reason, weight: Some(weight), ..self }
+    }
+
+    /// Adds a critical check for clients that select instances by their checks. It depends on the request or on the agent's host, so
+    /// the catalog does not have it.
+    pub(crate) fn excluded(mut self, why: LookupExclusion) -> Self {
+        let (check_id, name, output) = match why {
+            LookupExclusion::Standby => (
+                STANDBY_CHECK,
+                "Standby",
+                "it waits as a standby, because an instance with a lower priority number is usable",
+            ),
+            LookupExclusion::Loopback => {
+                (LOOPBACK_CHECK, "Loopback", "its address is on loopback, so only its own host can reach it")
+            }
+        };
+        self.checks.push(HealthCheck {
+            node: self.node.node,
+            check_id,
+            name,
+            status: model::CheckStatus::Critical.as_str(),
+            notes: "",
+            output,
+            service_id: self.service.id,
+            service_name: self.service.service,
+            service_tags: self.service.tags.clone(),
+            r#type: "",
+            interval: "",
+            timeout: "",
+            exposed_port: 0,
+            definition: Empty {},
+            create_index: self.service.create_index,
+            modify_index: self.service.modify_index,
+        });
+        self
+    }
+
+    /// `last_resort` says whether last resorts count as usable for the request.
+    pub(crate) fn new(
+        node: &'a view::Node,
+        instance: &'a view::Instance,
+        last_resort: bool,
+        datacenter: &'a str,
+    ) -> Self {
+        let of_node = node.checks_for(instance, last_resort).map(|c| HealthCheck::new(node, None, c));
+        let own = instance.checks.values().map(|c| HealthCheck::new(node, Some(instance), c));
+        Self {
+            node: NodeJson::new(node, datacenter),
+            service: NodeService::new(instance),
+            checks: of_node.chain(own).collect(),
+            rank: None,
+            left_out: None,
+            weight: None,
+        }
+    }
+}
+
+/// A member in Serf's format, which clients of `agent/members` decode.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct MemberJson {
+    name: String,
+    addr: String,
+    port: u16,
+    tags: BTreeMap<String, String>,
+    status: u8,
+    protocol_min: u8,
+    protocol_max: u8,
+    protocol_cur: u8,
+    delegate_min: u8,
+    delegate_max: u8,
+    delegate_cur: u8,
+}
+
+impl MemberJson {
+    pub(crate) fn new(view: &view::View, member: &view::MemberView) -> Self {
+        let record = &member.record;
+        let own = view.own_member().is_some_and(|own| own.member.key == member.member.key);
+        let status = match member.member.status {
+            MemberStatus::Alive | MemberStatus::Suspect if own && view.status().leaving => 2,
+            MemberStatus::Alive | MemberStatus::Suspect => 1,
+            MemberStatus::Left => 3,
+            MemberStatus::Failed => 4,
+        };
+        let mut tags = record.tags.clone();
+        let known = [
+            ("role", "node".to_owned()),
+            ("dc", view.datacenter().to_owned()),
+            ("id", record.id.to_string()),
+            ("build", format!("{}:shoal", crate::serve::api::CONSUL_VERSION)),
+            ("vsn", "2".to_owned()),
+            ("vsn_min", "2".to_owned()),
+            ("vsn_max", "3".to_owned()),
+            ("segment", String::new()),
+        ];
+        tags.extend(known.map(|(tag, value)| (tag.to_owned(), value)));
+        Self {
+            name: record.name.to_string(),
+            addr: member.member.addr.ip().to_string(),
+            port: member.member.addr.port(),
+            tags,
+            status,
+            protocol_min: 1,
+            protocol_max: 5,
+            protocol_cur: 2,
+            delegate_min: 2,
+            delegate_max: 5,
+            delegate_cur: 4,
+        }
+    }
+}
+
+impl HealthCheck<'_> {
+    pub(crate) fn status(&self) -> &'static str {
+        self.status
+    }
+}
