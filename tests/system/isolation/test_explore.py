@@ -43,6 +43,15 @@ class Replica(http.server.BaseHTTPRequestHandler):
 http.server.ThreadingHTTPServer.request_queue_size = 128
 http.server.ThreadingHTTPServer(("", 80), Replica).serve_forever()
 """
+# Like a server with a stale lock file, it cannot start twice.
+ENTRYPOINT = f"""
+mkdir $SANDBOX_DISK/lock || exit 1
+{PAYMENT} & server=$!
+trap 'touch trapped; kill $server; exit' TERM
+./shoal-shop 1000 &
+wait $!
+echo $? >>statuses
+"""
 NGINX = """
 d=$SANDBOX_DISK
 cat >$d/nginx.conf <<END
@@ -97,6 +106,19 @@ def test_client_without_a_timeout_is_down_after_a_power_cut_and_recovers_with_on
 
     write_file(user, "python -S sticky.py 0.7")
     assert verdicts(user, "--only", "power-off a") == {"power-off": "recovers"}
+
+
+@pytest.mark.release
+def test_faults_reach_the_users_own_programs_and_a_lost_replica_is_reported(user):
+    (user.home / "entry.sh").write_text(ENTRYPOINT)
+    (user.home / "shoal-shop").symlink_to(shutil.which("sleep"))
+    write_file(user, "python -S sticky.py 0.7", replica="bash entry.sh")
+
+    done = explore(user, "--only", "stop a", "--only", "crash a")
+
+    assert re.search(r"the repair of stop (.) was not complete: on \1, `bash entry.sh` exited", done.stdout), done
+    assert (user.home / "trapped").exists()
+    assert (user.home / "statuses").read_text().split().count("137") == 1
 
 
 @pytest.mark.parametrize(

@@ -98,7 +98,7 @@ async fn respond(sandbox: Arc<SandboxState>, method: Method, uri: Uri, body: Byt
 
 async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow::Result<String> {
     let description = &sandbox.description;
-    let record = |fault: &str| sandbox.timeline.record_fault(fault);
+    let record = async |fault: &str| sandbox.cluster.lock().await.record_fault(fault).await;
     match *path {
         ["report"] => return Ok(lookups::report(sandbox).await),
         ["timeline"] => return Ok(serde_json::to_string(&sandbox.timeline.copy())?),
@@ -118,7 +118,7 @@ async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow
                 "delay of {delay_s} s: expected 0 to {DELAY_S_MAX} s"
             );
             let delay = Duration::from_secs_f64(delay_s);
-            record(&format!("slow {name} {delay:?}"));
+            record(&format!("slow {name} {delay:?}")).await;
             change_faults(sandbox, |faults| faults.hosts[number].delay = delay).await;
         }
         ["hosts", name, "lose"] => {
@@ -126,7 +126,7 @@ async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow
                 (description.number_of(name)?, parse(body, r#"{"share": 0.3}"#)?);
             require_isolation(description, "lose")?;
             ensure!((0.0..=1.0).contains(&share), "share {share}: expected 0 to 1, such as 0.3 for 30%");
-            record(&format!("lose {name} {}%", (share * 100.0) as f32));
+            record(&format!("lose {name} {}%", (share * 100.0) as f32)).await;
             change_faults(sandbox, |faults| faults.hosts[number].loss = share).await;
         }
         ["hosts", name, "forward"] => {
@@ -141,8 +141,10 @@ async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow
         ["hosts", name, word] => {
             let (number, fault) =
                 (description.number_of(name)?, serde_json::from_value::<HostFault>(word.into())?);
-            record(&format!("{word} {name}"));
-            sandbox.cluster.lock().await.apply(number, fault).await?;
+            let mut cluster = sandbox.cluster.lock().await;
+            cluster.hosts[number].admit(fault)?;
+            cluster.record_fault(&format!("{word} {name}")).await;
+            cluster.apply(number, fault).await?;
         }
         ["partition"] => {
             let PartitionRequest { groups } = parse(body, r#"{"groups": [["n1"]]}"#)?;
@@ -150,7 +152,8 @@ async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow
             record(&format!(
                 "partition {}",
                 Vec::from_iter(groups.iter().map(|group| group.join(","))).join(" ")
-            ));
+            ))
+            .await;
             change_faults(sandbox, |faults| {
                 faults.hosts.iter_mut().zip(sides).for_each(|(host, side)| host.side = side);
             })
@@ -161,7 +164,7 @@ async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow
             let (sender, receiver) = (description.number_of(&from)?, description.number_of(&to)?);
             require_isolation(description, "cut")?;
             ensure!(sender != receiver, "host {from:?} is listed twice: expected two hosts");
-            record(&format!("cut {from} {to}{}", if one_way { " --one-way" } else { "" }));
+            record(&format!("cut {from} {to}{}", if one_way { " --one-way" } else { "" })).await;
             change_faults(sandbox, |faults| {
                 faults.cuts.insert((sender, receiver));
                 if !one_way {
@@ -171,7 +174,7 @@ async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow
             .await;
         }
         ["heal"] => {
-            record("heal");
+            record("heal").await;
             change_faults(sandbox, NetworkFaults::heal).await;
         }
         ["expose"] => {

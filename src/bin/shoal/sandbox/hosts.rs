@@ -76,6 +76,18 @@ impl SandboxHost {
         }
     }
 
+    /// Fails if the fault is impossible in this state.
+    pub(super) fn admit(&self, fault: HostFault) -> anyhow::Result<()> {
+        use HostFault::{Freeze, Hang, PowerOff, PowerOn, Resume};
+        let expected = match (fault, self.power) {
+            (PowerOff, _) | (PowerOn, PowerState::Off) | (_, PowerState::On) => return Ok(()),
+            (_, PowerState::Off) => "power-on",
+            (Freeze | Hang | Resume, _) => return Ok(()),
+            (_, PowerState::Frozen | PowerState::Hung) => "resume or power-off",
+        };
+        bail!("{} {}: expected {expected} first", self.boot.name, self.outage().unwrap_or_default())
+    }
+
     pub(super) async fn adopt(&mut self, application: SandboxApplication) {
         application.set_power(self.power).await;
         if self.applications.iter().filter(|known| known.has_ended()).count() >= ENDED_MAX {
@@ -209,6 +221,7 @@ impl SandboxCluster {
     /// Returns once the fault is in effect. Repeating one does nothing, except for a restart.
     pub(super) async fn apply(&mut self, number: usize, fault: HostFault) -> anyhow::Result<()> {
         let host = &mut self.hosts[number];
+        host.admit(fault)?;
         match (fault, host.power) {
             (HostFault::PowerOff, _) => {
                 host.has_rebooted = true;
@@ -225,16 +238,11 @@ impl SandboxCluster {
                 self.set_power(number, PowerState::On);
                 self.start_agent(number).await?;
             }
-            (_, PowerState::Off) => bail!("{} is powered off: expected power-on first", host.boot.name),
             (HostFault::Freeze, _) => self.set_power(number, PowerState::Frozen).suspend().await,
             (HostFault::Hang, _) => self.set_power(number, PowerState::Hung).suspend().await,
             (HostFault::Resume, _) => {
                 self.set_power(number, PowerState::On).tell_applications(PowerState::On).await;
                 self.network.set_paused(number, false);
-            }
-            (_, PowerState::Frozen | PowerState::Hung) => {
-                let outage = host.outage().unwrap_or_default();
-                bail!("{} {outage}: expected resume or power-off first", host.boot.name)
             }
             (HostFault::KillAgent, _) => host.kill_agent().await,
             (HostFault::StartAgent | HostFault::PowerOn, _) => self.start_agent(number).await?,
@@ -246,6 +254,13 @@ impl SandboxCluster {
             }
         }
         Ok(())
+    }
+
+    /// Adds a fault to the timeline, after the changes of lookups that came before it.
+    pub(super) async fn record_fault(&self, text: &str) {
+        let running = self.hosts.iter().filter(|host| host.outage().is_none());
+        self.timeline.catch_up(running.map(|host| host.boot.name).collect()).await;
+        self.timeline.record_fault(text);
     }
 
     pub(super) const fn faults(&self) -> &NetworkFaults {
@@ -304,7 +319,7 @@ impl SandboxCluster {
         let prepare_thread = move || {
             GuestHost::enter(Some(boot));
             if let Some(stack) = &stack {
-                stack.enter().expect("this process has created the namespace");
+                stack.enter_as(boot.name).expect("this process has created the namespace");
             }
         };
         let host = &mut self.hosts[number];

@@ -103,7 +103,7 @@ async fn rebooted_without<'a>(
     service: &str,
     found: &'a [Endpoint],
 ) -> Option<&'a str> {
-    for Endpoint { node, id, .. } in found {
+    for Endpoint { node, id, port, .. } in found {
         let Ok(number) = sandbox.description.number_of(node) else { continue };
         let cluster = sandbox.cluster.lock().await;
         if !cluster.hosts[number].has_rebooted || cluster.hosts[number].outage().is_some() {
@@ -118,7 +118,8 @@ async fn rebooted_without<'a>(
             .ok()
             .and_then(Result::ok)
             .unwrap_or_default();
-        if !instances.iter().any(|instance| instance.service.id == *id && instance.health().is_usable()) {
+        let mut usable = instances.iter().filter(|instance| instance.health().is_usable());
+        if !usable.any(|instance| instance.service.id == *id && instance.service.port == *port) {
             return Some(node);
         }
     }

@@ -23,6 +23,14 @@ pub(super) fn name_of(process: Pid) -> Option<String> {
     (!rest.starts_with(['Z', 'X'])).then(|| name.to_owned())
 }
 
+/// Whether the process has a handler for the signal.
+pub(super) fn catches(process: Pid, signal: Signal) -> bool {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
+    mask & (1 << (signal as u32 - 1)) != 0
+}
+
 /// The running descendants, with parents before their children. The `spared` children and their families are omitted.
 pub(super) fn descendants(root: Pid, spared: &[Pid]) -> Vec<Pid> {
     let (mut found, mut next) = (children(root), 0);

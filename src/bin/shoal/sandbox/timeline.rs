@@ -11,13 +11,16 @@ use shoal_view::view::ViewReader;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout};
 
 /// A further entry replaces the oldest.
 const ENTRIES_MAX: usize = 200;
 /// Hosts that see the same change within this time share an entry.
 const MERGE_WITHIN_S: f64 = 0.1;
 const COMPARE_EVERY: Duration = Duration::from_millis(20);
+/// A fault does not wait longer than this for a busy agent.
+const CATCH_UP_MAX: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct TimelineEntry {
@@ -40,18 +43,34 @@ pub(super) struct TimelineCopy {
 struct TimelineState {
     copy: TimelineCopy,
     /// What each host's lookup of each service returned last.
-    lookups: BTreeMap<String, BTreeMap<String, String>>,
+    lookups: BTreeMap<String, BTreeMap<String, LookupText>>,
+}
+
+/// What a lookup returns, such as `cache is on c2 (c1: silent)`.
+#[derive(Clone, PartialEq)]
+struct LookupText {
+    by_host: String,
+    /// For changes that `by_host` does not show.
+    by_port: String,
 }
 
 #[derive(Clone)]
 pub(super) struct Timeline {
     began: Instant,
     state: Arc<Mutex<TimelineState>>,
+    /// For each host, the time up to which its lookups are recorded.
+    recorded_until: watch::Sender<BTreeMap<String, Instant>>,
+    compare_now: Arc<Notify>,
 }
 
 impl Timeline {
     pub(super) fn new() -> Self {
-        Self { began: Instant::now(), state: Arc::default() }
+        Self {
+            began: Instant::now(),
+            state: Arc::default(),
+            recorded_until: watch::Sender::default(),
+            compare_now: Arc::default(),
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, TimelineState> {
@@ -75,6 +94,8 @@ impl Timeline {
     pub(super) async fn follow(self, host: String, client: Client, view: ViewReader) {
         let mut compared = None;
         loop {
+            let asked = self.compare_now.notified();
+            let began = Instant::now();
             let index = Some(view.load().index());
             if index != compared
                 && let Ok((rows, _)) = client.get_with_index::<Vec<RoutingRow>>("/v1/shoal/routing").await
@@ -83,17 +104,35 @@ impl Timeline {
                 compared = index;
                 self.compare(&host, describe_services(&rows));
             }
-            sleep(COMPARE_EVERY).await;
+            self.recorded_until.send_modify(|until| {
+                until.insert(host.clone(), began);
+            });
+            timeout(COMPARE_EVERY, asked).await.ok();
         }
     }
 
-    fn compare(&self, host: &str, services: BTreeMap<String, String>) {
+    /// Returns once the changes that these hosts have seen so far are recorded.
+    pub(super) async fn catch_up(&self, hosts: Vec<&str>) {
+        let now = Instant::now();
+        let mut recorded = self.recorded_until.subscribe();
+        self.compare_now.notify_waiters();
+        let is_current = |until: &BTreeMap<String, Instant>| {
+            hosts.iter().all(|host| until.get(*host).is_some_and(|until| *until >= now))
+        };
+        timeout(CATCH_UP_MAX, recorded.wait_for(is_current)).await.ok();
+    }
+
+    fn compare(&self, host: &str, services: BTreeMap<String, LookupText>) {
         let before = self.state().lookups.insert(host.to_owned(), services.clone()).unwrap_or_default();
         for name in before.keys().filter(|name| !services.contains_key(*name)) {
             self.record(host, &format!("{name} has no instance"));
         }
-        for (_, text) in services.iter().filter(|(name, text)| before.get(*name) != Some(text)) {
-            self.record(host, text);
+        for (name, text) in &services {
+            match before.get(name) {
+                Some(old) if old == text => {}
+                Some(old) if old.by_host == text.by_host => self.record(host, &text.by_port),
+                _ => self.record(host, &text.by_host),
+            }
         }
     }
 }
@@ -136,23 +175,31 @@ impl TimelineEntry {
     }
 }
 
-/// For each service, a text such as `cache is on c2 (c1: silent)`.
-fn describe_services(rows: &[RoutingRow]) -> BTreeMap<String, String> {
-    let mut services: BTreeMap<&str, [BTreeSet<String>; 2]> = BTreeMap::new();
-    for RoutingRow { service, node, routing, .. } in rows {
-        let [returned, excluded] = services.entry(service).or_default();
-        match &routing.left_out {
-            None => returned.insert(node.clone()),
-            Some(why) => excluded.insert(format!("{node}: {why}")),
+fn describe_services(rows: &[RoutingRow]) -> BTreeMap<String, LookupText> {
+    let mut services: BTreeMap<&str, Vec<&RoutingRow>> = BTreeMap::new();
+    for row in rows {
+        services.entry(&row.service).or_default().push(row);
+    }
+    let text_of = |(name, rows): (&str, Vec<&RoutingRow>)| {
+        let by_host = describe_service(name, &rows, |row| row.node.clone());
+        let by_port = describe_service(name, &rows, |row| format!("{}:{}", row.node, row.port));
+        (name.to_owned(), LookupText { by_host, by_port })
+    };
+    services.into_iter().map(text_of).collect()
+}
+
+fn describe_service(name: &str, rows: &[&RoutingRow], label: fn(&RoutingRow) -> String) -> String {
+    let (mut returned, mut excluded) = (BTreeSet::new(), BTreeSet::new());
+    for row in rows {
+        match &row.routing.left_out {
+            None => returned.insert(label(row)),
+            Some(why) => excluded.insert(format!("{}: {why}", label(row))),
         };
     }
-    let describe = |(name, lists): (&str, [BTreeSet<String>; 2])| {
-        let [returned, excluded] = lists.map(|list| Vec::from_iter(list).join(", "));
-        let returned = if returned.is_empty() { "no host" } else { &returned };
-        let excluded = if excluded.is_empty() { excluded } else { format!(" ({excluded})") };
-        (name.to_owned(), format!("{name} is on {returned}{excluded}"))
-    };
-    services.into_iter().map(describe).collect()
+    let [returned, excluded] = [returned, excluded].map(|list| Vec::from_iter(list).join(", "));
+    let returned = if returned.is_empty() { "no host" } else { &returned };
+    let excluded = if excluded.is_empty() { excluded } else { format!(" ({excluded})") };
+    format!("{name} is on {returned}{excluded}")
 }
 
 #[cfg(test)]

@@ -82,7 +82,7 @@ async fn explore(args: &ExploreArgs, err: &mut dyn Write) -> anyhow::Result<Expl
     }
     show_progress("");
     rows.sort_by_key(|(position, _)| *position);
-    ExploreReport::new(&application, args, calm, rows.into_iter().map(|(_, row)| row).collect())
+    Ok(ExploreReport::new(&application, args, calm, rows.into_iter().map(|(_, row)| row).collect()))
 }
 
 struct Explorer<'a> {

@@ -7,7 +7,6 @@ use super::trial::{CalmRun, TrialResult};
 use super::verdict::{FaultOutcome, Verdict};
 use crate::console::table::{TextTable, cut};
 use crate::sandbox::timeline::TimelineEntry;
-use anyhow::Context as _;
 use serde::Serialize;
 use shoal::host::os::shell_word;
 use std::collections::BTreeSet;
@@ -33,13 +32,16 @@ pub(super) struct FaultRow {
     #[serde(skip)]
     has_collided: bool,
     #[serde(skip)]
+    aftermath: Option<String>,
+    #[serde(skip)]
     logs: TempDir,
 }
 
 impl FaultRow {
     pub(super) fn new(accepts: Verdict, first: TrialResult, second: Option<TrialResult>) -> Self {
         let first_verdict = first.outcome.verdict;
-        let TrialResult { fault, label, outcome, timeline, logs, has_collided, .. } = second.unwrap_or(first);
+        let TrialResult { fault, label, outcome, timeline, logs, has_collided, aftermath, .. } =
+            second.unwrap_or(first);
         Self {
             fault: label,
             accepted: outcome.verdict <= accepts,
@@ -48,6 +50,7 @@ impl FaultRow {
             timeline,
             lost_host: (fault.kind != FaultKind::KillAgent).then_some(fault.target),
             has_collided,
+            aftermath,
             logs,
         }
     }
@@ -104,7 +107,7 @@ impl ExploreReport {
         args: &ExploreArgs,
         calm: CalmRun,
         faults: Vec<FaultRow>,
-    ) -> anyhow::Result<Self> {
+    ) -> Self {
         let links = plan::probed_links(application, &calm.traffic);
         let is_tested = |host: &usize| {
             application.is_entrance(*host)
@@ -131,26 +134,45 @@ impl ExploreReport {
                     .to_owned(),
             );
         }
+        for row in &faults {
+            if let Some(aftermath) = &row.aftermath {
+                notes.push(format!("the repair of {} was not complete: {aftermath}", row.fault));
+            }
+        }
         if links.is_empty() {
             notes.push(
                 "the probe causes no traffic between hosts, so there is almost nothing to try".to_owned(),
             );
+        } else if links
+            .iter()
+            .all(|(from, to)| application.is_entrance(*from) && application.is_entrance(*to))
+        {
+            notes.push(
+                "the probe names both hosts that have traffic, so only their agents were killed; probe a host that looks up the service"
+                    .to_owned(),
+            );
         }
         let first_bad = faults.iter().find(|row| !row.accepted);
+        let mut logs = None;
         if let Some(row) = first_bad {
-            save_logs(row, args).with_context(|| format!("cannot write to {}", args.logs.display()))?;
+            match save_logs(row, args) {
+                Ok(()) => logs = Some(args.logs.clone()),
+                Err(error) => {
+                    notes.push(format!("cannot write the logs to {}: {error}", args.logs.display()))
+                }
+            }
         }
-        Ok(Self {
+        Self {
             calls: links
                 .iter()
                 .map(|(from, to)| [*from, *to].map(|host| application.name(host).to_owned()))
                 .collect(),
             untested: untested.map(|host| application.name(host).to_owned()).collect(),
             notes,
-            logs: first_bad.map(|_| args.logs.clone()),
+            logs,
             repeat: first_bad.map(|row| repeating_command(args, &row.fault)),
             faults,
-        })
+        }
     }
 
     pub(super) fn print(&self, with_timelines: bool, out: &mut dyn Write) -> io::Result<()> {
@@ -178,8 +200,9 @@ impl ExploreReport {
             )?;
             first.print_timeline(out)?;
         }
-        if let Some((logs, repeat)) = self.logs.as_ref().zip(self.repeat.as_ref()) {
-            writeln!(out, "\nThe logs are in {}. To repeat it:\n  {repeat}", logs.display())?;
+        if let Some(repeat) = &self.repeat {
+            let logs = self.logs.as_ref().map(|logs| format!("The logs are in {}. ", logs.display()));
+            writeln!(out, "\n{}To repeat it:\n  {repeat}", logs.unwrap_or_default())?;
         }
         Ok(())
     }
@@ -208,6 +231,9 @@ fn repeating_command(args: &ExploreArgs, fault: &str) -> String {
     }
     if args.deadline.as_millis() != 4_000 {
         command += &format!(" --deadline {}ms", args.deadline.as_millis());
+    }
+    if args.start_timeout.as_millis() != 60_000 {
+        command += &format!(" --start-timeout {}ms", args.start_timeout.as_millis());
     }
     command
 }

@@ -141,14 +141,19 @@ impl<'a> Site<'a> {
         log.lines().filter_map(|line| line.strip_prefix("shoal: ")).map(str::to_owned).collect()
     }
 
-    /// Sends SIGTERM as a supervisor would, but past the shells, which would not pass it on.
+    /// Sends SIGTERM as a supervisor would, but past the shells without a handler, which would not pass it on.
     pub(super) fn stop_commands(&self, host: usize) {
-        processes::signal(&self.first_processes(host, |name| SHELLS.contains(&name)), Signal::SIGTERM);
+        let is_skipped =
+            |process, name: &str| SHELLS.contains(&name) && !processes::catches(process, Signal::SIGTERM);
+        processes::signal(&self.first_processes(host, is_skipped), Signal::SIGTERM);
     }
 
     /// Kills each server with its workers, and spares `shoal run`.
     pub(super) async fn crash_servers(&self, host: usize) {
-        let servers = self.first_processes(host, |name| SHELLS.contains(&name) || name.starts_with("shoal"));
+        let own_name = processes::name_of(Pid::this());
+        let servers = self.first_processes(host, |_, name| {
+            SHELLS.contains(&name) || name == "shoal" || Some(name) == own_name.as_deref()
+        });
         let doomed: Vec<Pid> = servers
             .iter()
             .flat_map(|server| processes::descendants(*server, &[]))
@@ -160,14 +165,14 @@ impl<'a> Site<'a> {
         .await;
     }
 
-    /// The topmost processes of the host's commands, apart from those whose name `is_skipped`.
-    fn first_processes(&self, host: usize, is_skipped: impl Fn(&str) -> bool) -> Vec<Pid> {
+    /// The topmost processes of the host's commands, apart from those that `is_skipped` accepts.
+    fn first_processes(&self, host: usize, is_skipped: impl Fn(Pid, &str) -> bool) -> Vec<Pid> {
         let wrappers =
             self.commands.iter().filter(|command| command.host == host).filter_map(RunningCommand::pid);
         let (mut open, mut found) = (Vec::from_iter(wrappers.flat_map(processes::children)), Vec::new());
         while let Some(process) = open.pop() {
             match processes::name_of(process) {
-                Some(name) if is_skipped(&name) => open.extend(processes::children(process)),
+                Some(name) if is_skipped(process, &name) => open.extend(processes::children(process)),
                 Some(_) => found.push(process),
                 None => {}
             }

@@ -46,6 +46,8 @@ pub(super) struct TrialResult {
     /// Since the fault.
     pub(super) timeline: Vec<TimelineEntry>,
     pub(super) logs: TempDir,
+    /// Why the application was not whole again after the repair.
+    pub(super) aftermath: Option<String>,
     pub(super) was_late: bool,
     /// It started only while no other trial ran.
     pub(super) has_collided: bool,
@@ -102,14 +104,18 @@ pub(super) async fn run(
     {
         let is_over = async |probes: &[ProbeResult]| {
             let is_proven = successes_in_a_row(probes) >= PROOF && is_back;
-            is_back = is_back
-                || (unhealthy_service(&client).await.is_none()
-                    && routing(&client)
-                        .await
-                        .is_ok_and(|rows| instances_of(&rows).is_superset(&calm.instances)));
+            is_back = is_back || missing_part(&client, &calm).await.is_none();
             is_proven || (Instant::now() >= give_up && !probes.is_empty())
         };
         after.extend(prober.run(began, is_over).await);
+    }
+
+    let mut aftermath = None;
+    if !is_decided && !is_back {
+        aftermath = match site.check_commands() {
+            Err(error) => Some(error.to_string()),
+            Ok(()) => missing_part(&client, &calm).await,
+        };
     }
 
     let (label, mut timeline) =
@@ -142,6 +148,7 @@ pub(super) async fn run(
         outcome,
         timeline,
         logs: site.close().await,
+        aftermath,
         was_late,
         has_collided: false,
     })
@@ -213,6 +220,15 @@ async fn routing(client: &Client) -> anyhow::Result<Vec<RoutingRow>> {
 
 fn instances_of(rows: &[RoutingRow]) -> BTreeSet<(String, String)> {
     rows.iter().map(|row| (row.service.clone(), row.node.clone())).collect()
+}
+
+/// What the catalog lacks, compared with the start.
+async fn missing_part(client: &Client, calm: &CalmRun) -> Option<String> {
+    let present = instances_of(&routing(client).await.unwrap_or_default());
+    match calm.instances.difference(&present).next() {
+        Some((service, host)) => Some(format!("{service} is not on {host}")),
+        None => unhealthy_service(client).await,
+    }
 }
 
 async fn unhealthy_service(client: &Client) -> Option<String> {

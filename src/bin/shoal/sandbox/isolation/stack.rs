@@ -70,6 +70,13 @@ impl NetworkStack {
         Ok(setns(&self.network, CloneFlags::CLONE_NEWNET)?)
     }
 
+    /// Also gives the thread, and the script checks that it starts, the host's name.
+    pub(in crate::sandbox) fn enter_as(&self, host: &str) -> io::Result<()> {
+        self.enter()?;
+        unshare(CloneFlags::CLONE_NEWUTS)?;
+        Ok(nix::unistd::sethostname(host)?)
+    }
+
     /// A socket stays in the namespace in which `open` has created it.
     pub(in crate::sandbox) fn open_socket<T: Send>(
         &self,
