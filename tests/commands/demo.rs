@@ -74,6 +74,7 @@ fn requests_stop_failing_once_the_agents_know_of_a_fault() {
     for (fault, needs_standby) in shoal_testkit::sample([
         ("kill n2", false),
         ("unplug n2", false),
+        ("power-off n2", false),
         ("partition n4,n5", true),
         ("crash payment-1", true),
         ("crash shipping-1", false),

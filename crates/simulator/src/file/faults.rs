@@ -104,6 +104,8 @@ pub(super) struct Faults<'a> {
     /// Hosts whose agent is down at some time, so that it can be started.
     down: BTreeSet<HostId>,
     paused: BTreeSet<HostId>,
+    /// The label of each impairment that belongs to a freeze.
+    frozen: Vec<(HostId, String)>,
     impaired: bool,
     /// The source of random selections for the fault that is being read.
     draw: Draw,
@@ -131,6 +133,7 @@ impl<'a> Faults<'a> {
             seed,
             down: never.map(|(host, _)| host).collect(),
             paused: BTreeSet::new(),
+            frozen: Vec::new(),
             impaired: false,
             draw: Draw::new(seed, "", 0),
             selected: Cell::new(0),
@@ -314,11 +317,15 @@ impl<'a> Faults<'a> {
                         format!("nodes that are paused: {} is not", self.nodes.directory.name_of(*runs));
                     return Err(reader.fault("nodes", want));
                 }
-                Ok(Effect { begin: each(&hosts, Action::Resume), end: Vec::new() })
+                let frozen = self.frozen.iter().filter(|(host, _)| hosts.contains(host));
+                let lifted = frozen.map(|(_, label)| Action::Lift(label.clone()));
+                Ok(Effect { begin: lifted.chain(each(&hosts, Action::Resume)).collect(), end: Vec::new() })
             }
             "freeze" => {
                 let hosts = self.hosts(reader, "nodes")?;
                 let label = |host: &HostId| format!("fault {number}, host {}", host.index());
+                self.paused.extend(&hosts);
+                self.frozen.extend(hosts.iter().map(|host| (*host, label(host))));
                 let cut = hosts.iter().map(|host| Action::Impair {
                     label: label(host),
                     links: Links::Between(vec![vec![*host]]),

@@ -17,6 +17,14 @@ fn build(lines: &str) -> String {
 }
 
 #[test]
+fn resume_ends_a_freeze() {
+    let fault =
+        |at: u32, word: &str| format!("[[faults]]\nat = \"{at}s\"\ndo = \"{word}\"\nnodes = \"n1\"\n");
+    let scenario = build(&(fault(1, "freeze") + &fault(9, "resume")));
+    assert!(scenario.contains("Lift(") && scenario.contains("Resume("), "{scenario}");
+}
+
+#[test]
 fn errors_name_file_line_key_value_and_expectation() {
     let table = [
         ("lasts = ", "example.toml: "),

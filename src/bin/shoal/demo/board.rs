@@ -353,6 +353,12 @@ fn describe(act: &Act) -> String {
             "KILL {host}: killed its agent, {}, like kill -9; the host's kernel still reports closed ports",
             listed(host.instances())
         ),
+        Act::PowerOff(host) => {
+            format!(
+                "POWER-OFF {host}: its agent, {} are gone, and it sends nothing",
+                listed(host.instances())
+            )
+        }
         Act::Pause(host) => {
             format!("PAUSE {host}: paused its agent, like SIGSTOP; {} keep running", listed(host.instances()))
         }

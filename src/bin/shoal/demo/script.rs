@@ -52,6 +52,8 @@ pub(super) enum Act {
     Pause(DemoHost),
     /// Restarts the agent as in an upgrade. The services keep running.
     Restart(DemoHost),
+    /// Kills everything on the host, which then sends nothing.
+    PowerOff(DemoHost),
     /// Cuts the host off from all others.
     Unplug(DemoHost),
     /// Splits the network: these hosts can reach only each other, and so can the others.
@@ -70,7 +72,8 @@ pub(super) enum Act {
 impl fmt::Display for Act {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Kill(host) => write!(f, "power-off {host}"),
+            Self::Kill(host) => write!(f, "kill {host}"),
+            Self::PowerOff(host) => write!(f, "power-off {host}"),
             Self::Pause(host) => write!(f, "pause {host}"),
             Self::Restart(host) => write!(f, "restart-agent {host}"),
             Self::Unplug(host) => write!(f, "unplug {host}"),
@@ -142,7 +145,8 @@ fn parse_step(step: &str) -> Option<ScriptStep> {
     }
     let host = || what.and_then(DemoHost::named);
     Some(ScriptStep::Act(match (verb, what) {
-        ("power-off" | "kill", _) => Act::Kill(host()?),
+        ("power-off", _) => Act::PowerOff(host()?),
+        ("kill", _) => Act::Kill(host()?),
         ("pause", _) => Act::Pause(host()?),
         ("restart-agent" | "restart", _) => Act::Restart(host()?),
         ("unplug", _) => Act::Unplug(host()?),

@@ -160,6 +160,10 @@ impl DemoStage {
         let network = Arc::clone(&self.site.network);
         match act {
             Act::Kill(host) => self.machines[host.index()].kill().await,
+            Act::PowerOff(host) => {
+                network.cut(self.board.truth().sides().map(usize::from).to_vec());
+                self.machines[host.index()].kill().await;
+            }
             Act::Pause(host) => self.machines[host.index()].pause().await,
             Act::Restart(host) => {
                 self.machines[host.index()].stop_for_restart().await;

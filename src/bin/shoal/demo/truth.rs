@@ -114,6 +114,10 @@ impl Truth {
                 self.refuse_unless(self.agent(*host) != DemoAgentState::Killed, *host)?;
                 self.agents[host.index()] = DemoAgentState::Killed;
             }
+            Act::PowerOff(host) => {
+                self.apply(&Act::Kill(*host))?;
+                self.sides[host.index()] = 10 + host.number();
+            }
             Act::Pause(host) => {
                 self.refuse_unless(self.agent(*host) == DemoAgentState::Running, *host)?;
                 self.agents[host.index()] = DemoAgentState::Paused;

@@ -192,6 +192,7 @@ impl Episode {
         }
         let what = match act {
             Act::Kill(host) => format!("{host}, host of {}, was killed", listed(host.instances())),
+            Act::PowerOff(host) => format!("{host}, host of {}, lost power", listed(host.instances())),
             Act::Pause(host) => format!("{host}'s agent was paused"),
             Act::Restart(host) => format!("{host}'s agent was restarted"),
             Act::Unplug(host) => format!("{host} was unplugged"),

@@ -103,7 +103,7 @@ mod tests {
         assert_eq!(key('6'), Some(DemoAction::Other));
         let done =
             |c, board: &DemoModel| act(key(c).expect("is a key press"), n5, board).map(|a| a.to_string());
-        assert_eq!(done('k', &board).as_deref(), Some("power-off n5"));
+        assert_eq!(done('k', &board).as_deref(), Some("kill n5"));
         assert_eq!(done('x', &board).as_deref(), Some("cut off n5 and n1"));
         assert_eq!(done('c', &board).as_deref(), Some("crash cart-2"));
         assert_eq!(done('z', &board), None);
