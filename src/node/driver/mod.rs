@@ -291,6 +291,7 @@ impl Driver {
         }
         self.reporter.publish(now);
         self.reporter.save_catalog(&self.agent, now);
+        self.reporter.settle(now);
         #[cfg(test)]
         if let Some(process) = crate::host::edge::simulated() {
             process.show_judge(&self.agent);

@@ -26,6 +26,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// A change reaches all hosts within this time. Waking another thread sooner would take CPU time from that.
+const SPREAD_TIME: Duration = Duration::from_millis(25);
+
 /// A timer that fires later than this has waited for the CPU. The alert `ShoalShortOfCpu` has the same bound.
 const TIMER_LATE: Duration = Duration::from_millis(25);
 
@@ -35,6 +38,8 @@ pub(super) struct StateReporter {
     member_log: MemberLog,
     check_log: CheckLog,
     observer: Option<Box<dyn ViewObserver>>,
+    /// When the observer may begin to work on the published changes.
+    settles_at: Option<Instant>,
     saver: Option<CatalogSaver>,
     health_files: Option<ServiceHealthFiles>,
     key_watch: KeyWatch,
@@ -62,6 +67,7 @@ impl StateReporter {
             member_log: MemberLog::new(own),
             check_log: CheckLog::new(),
             observer: None,
+            settles_at: None,
             saver: None,
             health_files: None,
             key_watch,
@@ -79,7 +85,10 @@ impl StateReporter {
 
     pub(super) fn next_wake(&self) -> Option<Instant> {
         let save = self.saver.as_ref().and_then(CatalogSaver::next_wake);
-        [self.schedule.next_wake(), self.check_log.next_wake(), save].into_iter().flatten().min()
+        [self.schedule.next_wake(), self.check_log.next_wake(), save, self.settles_at]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     // ---- the saved catalog
@@ -163,7 +172,16 @@ impl StateReporter {
         }
         self.check_log.log(observations.iter().filter(|it| it.reported.is_some()).map(|it| &it.change), now);
         if let Some(observer) = self.observer.as_mut().filter(|_| is_new) {
+            let delay = if observations.is_empty() { Duration::ZERO } else { SPREAD_TIME };
+            self.settles_at.get_or_insert(now + delay);
             observer.published(observations);
+        }
+    }
+
+    /// Call this at the end of each turn.
+    pub(super) fn settle(&mut self, now: Instant) {
+        if self.settles_at.take_if(|at| *at <= now).is_some() {
+            self.observer.iter_mut().for_each(|observer| observer.settled());
         }
     }
 

@@ -8,6 +8,9 @@ pub(crate) trait ViewObserver: Send {
     /// A view with these changes has been published. Their callers have not got their responses yet.
     fn published(&mut self, observations: Vec<Observation>);
 
+    /// The first of the changes since the last call has had time to spread, so work on them no longer delays that.
+    fn settled(&mut self);
+
     /// The process did not run for this long.
     fn stalled(&mut self, length: Duration);
 

@@ -86,7 +86,9 @@ struct HistoryTap(Arc<Mutex<Box<dyn ViewObserver>>>);
 
 impl HistoryTap {
     fn record(&self, builder: &mut ViewBuilder) {
-        self.0.lock().expect("not poisoned").published(builder.take_observations());
+        let mut observer = self.0.lock().expect("not poisoned");
+        observer.published(builder.take_observations());
+        observer.settled();
     }
 }
 

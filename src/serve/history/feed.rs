@@ -126,6 +126,7 @@ impl HistoryFeed {
 
     fn note(&self, event: HistoryEvent) {
         self.inbox.push(vec![noted(event)], self.view.load());
+        self.inbox.announce();
     }
 }
 
@@ -176,6 +177,10 @@ impl ViewObserver for HistoryFeed {
         if has_changed || !items.is_empty() {
             self.inbox.push(items, view);
         }
+    }
+
+    fn settled(&mut self) {
+        self.inbox.announce();
     }
 
     fn stalled(&mut self, length: Duration) {

@@ -57,7 +57,6 @@ impl FeedBatch {
 #[derive(Debug, Default)]
 pub(super) struct HistoryInbox {
     batch: Mutex<FeedBatch>,
-    /// Signalled for the first item of a batch. Further ones cost the loop no system call.
     work: Notify,
     urgency: Notify,
 }
@@ -67,6 +66,7 @@ impl HistoryInbox {
         self.batch.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The recorder sleeps on until [`Self::announce`].
     pub(super) fn push(&self, items: Vec<FeedItem>, view: Arc<View>) {
         let mut batch = self.lock();
         for item in items {
@@ -88,7 +88,11 @@ impl HistoryInbox {
             batch.views += 1;
             batch.items.push(FeedItem::Published(Arc::clone(&view)));
         }
-        if batch.view.replace(view).is_none() {
+        batch.view = Some(view);
+    }
+
+    pub(super) fn announce(&self) {
+        if self.lock().has_work() {
             self.work.notify_one();
         }
     }
@@ -118,8 +122,8 @@ impl HistoryInbox {
         self.urgency.notify_one();
     }
 
-    /// Waits until there is work, and then for `pause` to collect a batch. In this order, recording a change does not compete
-    /// with spreading it. `limit` ends both waits, and so does a caller that waits for the recorder.
+    /// Waits until there is work, and then for `pause` to collect a batch.
+    /// `limit` ends both waits, and so does a caller that waits for the recorder.
     pub(super) async fn wait(&self, pause: Duration, limit: Option<Duration>) {
         let work = self.until(&self.work, FeedBatch::has_work);
         match limit {

@@ -21,8 +21,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use writer::SegmentWriter;
 
-/// Time from the first change of a batch until it is recorded. A `kill -9` loses the events of this time.
-const BATCH_PAUSE: Duration = Duration::from_millis(50);
+/// Time for collecting a batch. The loop announces its first change 25 ms late, and a `kill -9` loses the events of both times.
+const BATCH_PAUSE: Duration = Duration::from_millis(25);
 /// Passes take one part in this many of the time, after a burst of `PASS_BURST`. But they wait `PASS_PAUSE_MAX` at most.
 const PASS_SHARE: u32 = 100;
 const PASS_BURST: Duration = Duration::from_millis(20);
