@@ -20,7 +20,7 @@ pub use linux::*;
 
 // Tests compile and run it on Linux too.
 #[cfg(any(not(target_os = "linux"), test))]
-#[cfg_attr(target_os = "linux", allow(dead_code, reason = "only its tests use it"))]
+#[cfg_attr(target_os = "linux", allow(dead_code, unreachable_pub, reason = "only its tests use it"))]
 mod other;
 #[cfg(not(target_os = "linux"))]
 pub use other::*;
