@@ -156,7 +156,7 @@ fn full_disk_refuses_registrations_and_keeps_the_old_state() {
     agent.get_until("/v1/health/service/web", |s| s[0]["Checks"][1]["Status"] == "critical");
     // Nor does a withdrawal, but it says that it is not saved.
     let withdrawn = agent.send("PUT", "/v1/agent/service/deregister/web", "");
-    let withdrawn = std::io::read_to_string(withdrawn).expect("is text").to_lowercase();
+    let withdrawn = std::io::read_to_string(withdrawn).expect("is text");
     assert!(
         withdrawn.contains(" 200 ") && withdrawn.contains("X-Shoal-Warning: not saved yet"),
         "{withdrawn}"

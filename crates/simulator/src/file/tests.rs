@@ -72,7 +72,7 @@ fn errors_name_file_line_key_value_and_expectation() {
         // faults
         ("faults = 3", "faults = 3: expected a list of tables, each under [[faults]]"),
         ("[[faults]]\nat = \"1s\"", "example.toml:2: faults.do is not set: expected one of power-off"),
-        ("[[faults]]\nat = \"1s\"\ndo = \"crahs\"", "faults.do = \"crahs\": expected one of crash"),
+        ("[[faults]]\nat = \"1s\"\ndo = \"crahs\"", "faults.do = \"crahs\": expected one of power-off"),
         ("[[faults]]\nat = \"1s\"\ndo = \"crahs\"", "(did you mean crash?)"),
         ("[[faults]]\ndo = \"crash\"\nnodes = \"n1\"", "faults.at is not set: expected a duration"),
         (
