@@ -8,6 +8,7 @@ use shoal_protocol::model::{
     CheckStatus, HANDSHAKE_ONLY, HealthReport, MemberStatus, PORT_CHECK_KEY, ServiceHealth, WriterReport,
 };
 use shoal_view::view::SERF_HEALTH;
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -71,12 +72,13 @@ pub(crate) async fn examine_service(client: &Client, name: &str) -> Result<Docto
                 .remedy("run `shoal services` to see the names of the services and the reasons"),
         );
     }
+    let udp = udp_instances(&instances);
     let attempts = returned
         .iter()
         .map(async |endpoint| (endpoint, ConnectOutcome::of(&endpoint.address, endpoint.port).await));
     for (endpoint, outcome) in stream::iter(attempts).buffered(CONCURRENT_MAX).collect::<Vec<_>>().await {
         if matches!(outcome, ConnectOutcome::Refused | ConnectOutcome::TimedOut)
-            && has_udp_check(endpoint, &instances)
+            && udp.contains(&(&endpoint.node, &endpoint.id))
         {
             report.pass("untested", format!("{} on {} serves UDP", endpoint.id, endpoint.node));
         } else {
@@ -215,11 +217,16 @@ async fn examine_writer(writer: &WriterReport, why: &str) -> DoctorFinding {
     finding.seen(format!("{why}, and {address} {}", outcome.describe())).means(means).remedy(remedy)
 }
 
-fn has_udp_check(endpoint: &Endpoint, instances: &[Instance]) -> bool {
-    let on_host = instances.iter().filter(|instance| instance.node.name == endpoint.node);
-    on_host
-        .flat_map(|instance| &instance.checks)
-        .any(|check| check.service_id == endpoint.id && check.kind == "udp")
+/// The node and ID of each instance that has a UDP check.
+fn udp_instances(instances: &[Instance]) -> BTreeSet<(&str, &str)> {
+    let has_udp_check = |instance: &&Instance| {
+        instance.checks.iter().any(|check| check.service_id == instance.service.id && check.kind == "udp")
+    };
+    instances
+        .iter()
+        .filter(has_udp_check)
+        .map(|instance| (&*instance.node.name, &*instance.service.id))
+        .collect()
 }
 
 fn judge_returned(endpoint: &Endpoint, outcome: &ConnectOutcome, report: &mut DoctorReport) {

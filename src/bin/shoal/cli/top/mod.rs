@@ -14,6 +14,7 @@ mod testing;
 
 use super::Exit;
 use super::support::args::{self, Common};
+use super::support::routing_status::routing_rows;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::table::on_one_line;
@@ -22,7 +23,7 @@ use crossterm::event::EventStream;
 use feed::RefreshChecks;
 use futures_util::StreamExt;
 use model::Model;
-use shoal::client::{Client, WatchEvent};
+use shoal::client::{Client, Query, WatchEvent};
 use std::io::{IsTerminal, stdin, stdout};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -86,11 +87,9 @@ pub(super) async fn top(args: Top, output: &mut Output<'_>) -> Result<Exit, CliF
 
 async fn print_once(client: &Client, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let mut model = Model::new();
-    let mut events = client.watch_all().await?;
-    // The first event is the snapshot, which lists the instances.
-    if let Some(event) = events.next().await {
-        model.apply_event(&event?);
-    }
+    // A stream's snapshot would have every instance's tags and metadata, which the view does not show.
+    let rows = routing_rows(client, None, &Query::default()).await?;
+    model.instances = rows.into_iter().map(|row| ((row.node, row.id), row.service)).collect();
     model.apply_poll(feed::poll_once(client, Instant::now(), true).await?);
     let picture = as_text(80, 24, |frame| {
         draw::draw(frame, &model);
