@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -62,13 +62,6 @@ class Instance:
     def is_usable(self) -> bool:
         """Whether callers may use it. A warning does not forbid that."""
         return self.status in ("passing", "warning")
-
-
-def preferred(found: Iterable[Instance]) -> list[Instance]:
-    """Return the healthy instances with the best rank."""
-    usable = [instance for instance in found if instance.is_usable]
-    best = min((instance.rank for instance in usable), default=0)
-    return [instance for instance in usable if instance.rank == best]
 
 
 def parse_health(entries: list[dict[str, Any]]) -> list[Instance]:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 
 from shoal.address import AgentAddress, host_and_port
 from shoal.balancer import Balancer, choices_path, ranked_path
-from shoal.catalog import Address, Instance, parse_health, preferred
+from shoal.catalog import Address, Instance, parse_health
 from shoal.choices import Choices
 from shoal.errors import InvalidArgumentError, UnknownServiceError
 from shoal.registration import REMOVED_AFTER, Registration, ttl_check
@@ -136,8 +136,8 @@ class Client:
         Standbys, and instances in other zones or on silent hosts, are excluded while a better one is usable.
         Instances with a warning come last. The list is empty if no instance is healthy or registered.
         """
-        usable = preferred(self.instances(name, tag=tag))
-        return [instance.address for instance in sorted(usable, key=lambda instance: instance.status != "passing")]
+        path = f"/v1/shoal/resolve/{quoted(name)}" + (f"?tag={quoted(tag)}" if tag else "")
+        return self._agent.get(path, lambda rows: [Address(row["address"], row["port"]) for row in rows])
 
     def choose(self, name: str, *, tag: str | None = None) -> Address:
         """Return the address of one healthy instance, at random by weight."""
