@@ -4,12 +4,13 @@ use super::addresses::AgentAddresses;
 use super::args::AgentArgs;
 use super::config::AgentConfig;
 use super::run::{EXIT_WRONG_USE, write_error};
-use super::trial;
+use super::{trial, upgrade_notes};
 use crate::client::{Client, default_socket_path, default_socket_path_for};
 use crate::model::{RestartForecast, visible};
-use shoal_types::api::ForecastReport;
+use crate::node::persist::DataDir;
+use shoal_types::api::{ForecastReport, StatusReport};
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -78,6 +79,7 @@ fn check_files(args: &AgentArgs, out: &mut dyn Write, err: &mut dyn Write) -> Op
     let left_out = tried.iter().flat_map(|(_, left_out)| left_out.iter().cloned());
     let warnings = warnings.into_iter().map(ToString::to_string).chain(left_out);
     let warnings = warnings.chain(super::forecast::missing_templates(&config));
+    let warnings = warnings.chain(upgrade_notes::old_templates(&config)).chain(upgrade_warnings(&config));
     for warning in warnings.chain(config.unusable_join_programs()).chain(config.lack_of_files()) {
         write_warning(err, &warning);
     }
@@ -96,6 +98,36 @@ fn check_files(args: &AgentArgs, out: &mut dyn Write, err: &mut dyn Write) -> Op
         let _ = writeln!(out, "# {line}");
     }
     Some(config)
+}
+
+/// What changes with the next start, if that is an upgrade.
+fn upgrade_warnings(config: &AgentConfig) -> Vec<String> {
+    let changes = upgrade_notes::changes(config);
+    if changes.is_empty()
+        || !installed_version(config).is_some_and(|version| upgrade_notes::is_previous(&version))
+    {
+        return Vec::new();
+    }
+    changes.into_iter().map(|change| format!("after the upgrade, {change}")).collect()
+}
+
+/// The version that has run last with this data directory, or else that of the running agent.
+fn installed_version(config: &AgentConfig) -> Option<String> {
+    if let Some(Ok(Some(saved))) = config.data_dir().map(DataDir::peek) {
+        return Some(saved.agent_version().to_owned());
+    }
+    let socket = agent_sockets(config).next()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+    let request = async { Client::connect(socket)?.get_with_index::<StatusReport>("/v1/shoal/status").await };
+    let (status, _) =
+        runtime.block_on(async { tokio::time::timeout(FORECAST_MAX, request).await }).ok()?.ok()?;
+    Some(status.versions.shoal)
+}
+
+/// Includes the sockets that commands use, because the change may be to the socket itself.
+fn agent_sockets(config: &AgentConfig) -> impl Iterator<Item = PathBuf> {
+    let of_root = default_socket_path_for(|_| None, 0);
+    [config.socket().to_owned(), default_socket_path(), of_root].into_iter().filter(|socket| socket.exists())
 }
 
 fn write_warning(err: &mut dyn Write, warning: &str) {
@@ -129,20 +161,15 @@ fn local_forecast(config: &AgentConfig) -> RestartForecast {
     }
 }
 
-/// Also tries the socket that commands use, because the change may be to the socket itself. The error says why no forecast
-/// applies.
+/// The error says why no forecast applies.
 fn forecast_of_agent(config: &AgentConfig) -> Result<RestartForecast, String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|error| error.to_string())?;
     let mut objection = None;
-    let of_root = default_socket_path_for(|_| None, 0);
-    for socket in [config.socket(), &default_socket_path(), &of_root] {
-        if !socket.exists() {
-            continue;
-        }
-        match runtime.block_on(ask_agent(socket, config)) {
+    for socket in agent_sockets(config) {
+        match runtime.block_on(ask_agent(&socket, config)) {
             Ok(forecast) => return Ok(forecast),
             Err(why) => objection = objection.or(Some(format!("the agent at {} {why}", socket.display()))),
         }
@@ -184,6 +211,21 @@ mod tests {
         let said = String::from_utf8(err).expect("is text");
         assert!(said.starts_with("shoal: error: command line: bind = \"nowhere\""), "{said}");
         assert!(out.is_empty());
+    }
+
+    #[test]
+    fn changes_of_an_upgrade_are_named_for_the_previous_release_only() {
+        for (release, is_named) in [("5a79473", true), ("8c16ee1", false)] {
+            let directory = tempfile::tempdir().expect("a directory");
+            let state = format!("{}/tests/releases/{release}/state", env!("CARGO_MANIFEST_DIR"));
+            std::fs::copy(state, directory.path().join("state")).expect("is copied");
+            let http = Some("127.0.0.1:8500".to_owned());
+            let args = AgentArgs { http, data_dir: Some(directory.path().into()), ..AgentArgs::default() };
+            let mut err = Vec::new();
+            config_check(&args, &mut Vec::new(), &mut err);
+            let said = String::from_utf8(err).expect("is text");
+            assert_eq!(said.contains("after the upgrade, only root"), is_named, "{said}");
+        }
     }
 
     #[test]

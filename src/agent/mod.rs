@@ -37,6 +37,7 @@ pub mod testing;
 mod tests;
 mod trial;
 mod unix_socket;
+mod upgrade_notes;
 
 pub use crate::node::{DataDirError, Ended, Interference};
 pub use args::AgentArgs;

@@ -404,8 +404,7 @@ pub(crate) fn warn_of_loopback(agent: &Agent, service: &ServiceRecord) {
         tracing::warn!(
             id = %service.id,
             address = service.address,
-            "other hosts get a loopback address for this service and would look for it on themselves: omit the \
-             address to use this node's address"
+            "this service has a loopback address, so only this host gets it: omit the address to use this node's address"
         );
     }
 }

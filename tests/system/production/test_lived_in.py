@@ -98,7 +98,7 @@ def test_old_drop_in_is_reported_and_its_replacement_restores_dnssec(first):
     assert first.succeeds("getent hosts forged.acme")
     assert findings(first) == ["resolver_not_forwarding"]
 
-    follow(Block.all_of(UPGRADING.section("Replace an old resolver", level=3)), {"old-drop-in": [first]})
+    follow(Block.all_of(UPGRADING.section("Replace an old resolver")), {"old-drop-in": [first]})
     wait_until_all_succeed(first, [RESOLVES])
     assert findings(first) == []
 
