@@ -108,6 +108,16 @@ def test_client_without_a_timeout_is_down_after_a_power_cut_and_recovers_with_on
     assert verdicts(user, "--only", "power-off a") == {"power-off": "recovers"}
 
 
+def test_failover_of_the_readme_recovers(user):
+    (block,) = (block for block in Page.read("README.md").blocks("sh") if "explore" in block)
+    programs.debian("curl")
+
+    done = user.attempt("sh", "-ec", block, timeout_s=120)
+
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert re.search(r"power-off [ab] +(survives|recovers)", done.stdout)
+
+
 @pytest.mark.release
 def test_faults_reach_the_users_own_programs_and_a_lost_replica_is_reported(user):
     (user.home / "entry.sh").write_text(ENTRYPOINT)
