@@ -90,10 +90,11 @@ def measure_service(sandbox: Sandbox, checkout: Path, size: int) -> Cells:
     for name, command in callers.items():
         caller = sandbox.spawn(name, *variables, *command)
         yield f"{name}'s `call`, ms", float(poll("the calls are made", caller.log.read_text))
-        time.sleep(0.5)
+        time.sleep(2)
         before, began = cpu_ms(caller.pid), time.monotonic()
         for change in range(CHANGES):
-            agent.put(f"/v1/agent/check/{'pass' if change % 2 else 'fail'}/service:i0")
+            # A check that changed so often would be damped.
+            agent.put("/v1/agent/service/register", {"Name": "web", "ID": "new", "Port": 10_000 + change})
             time.sleep(CHANGE_INTERVAL_S)
         yield f"{name}'s `follow`, % of a core", (cpu_ms(caller.pid) - before) / (time.monotonic() - began) / 10
         caller.stop()

@@ -195,7 +195,7 @@ func Follow(name string) (*Service, error) {
 		current.Store(&groups)
 		// After a change, the pause grows with the list, so that a deployment cannot take a core.
 		if before != "0" && before != index {
-			time.Sleep(time.Duration(len(entries)) * 50 * time.Microsecond)
+			time.Sleep(time.Duration(len(entries)) * 200 * time.Microsecond)
 		}
 		return nil
 	}

@@ -157,7 +157,7 @@ async function watch(name) {
     }
     Object.assign(held.deref() ?? {}, { groups: groups.filter(Boolean) });
     // After a change, the pause grows with the list, so that a deployment cannot take the application's core.
-    [index, pause] = [response.index, ["0", response.index].includes(before) ? 5 : 5 + entries.length / 20];
+    [index, pause] = [response.index, ["0", response.index].includes(before) ? 5 : 5 + entries.length / 5];
   };
   await update(false);
   const isHeld = () => Boolean(held.deref());
