@@ -1,4 +1,6 @@
 // The benchmark's Node caller. See main.py for what it prints.
+import process from "node:process";
+
 const { follow } = await import(process.argv[3]);
 
 const service = await follow(process.argv[2]);

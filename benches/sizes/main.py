@@ -17,11 +17,11 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-HERE = Path(__file__).resolve().parent
-sys.path.append(str(HERE.parents[1] / "tests"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests"))
 
 from system.harness import Agent, Sandbox, isolate, poll, programs
 
+HERE = Path(__file__).resolve().parent
 SIZES = (10, 2_000, 10_000)
 HOSTS = 5
 CHANGES, CHANGE_INTERVAL_S = 60, 0.05
@@ -50,7 +50,9 @@ def start_cluster(sandbox: Sandbox, services: list[str]) -> Agent:
     for host in range(HOSTS):
         config = sandbox.home / f"{host}.json"
         config.write_text(json.dumps({"services": instances[host::HOSTS]}))
-        agents.append(Agent.on_loopback(sandbox, f"n{host}", 1 + host, f"--config={config}", "--join=127.0.0.1").start())
+        agents.append(
+            Agent.on_loopback(sandbox, f"n{host}", 1 + host, f"--config={config}", "--join=127.0.0.1").start()
+        )
 
     def is_complete() -> bool:
         status = agents[0].get("/v1/shoal/status")

@@ -16,7 +16,7 @@ from shoal.catalog import parse_health
 from shoal.choices import Choices
 
 
-def entry(port, rank=0, weight=1, status="passing", note=""):
+def entry(port: int, rank: int = 0, weight: int = 1, status: str = "passing", note: str = "") -> dict[str, object]:
     check = {"Node": "n1", "CheckID": "c", "Status": status, "Output": note, "Notes": ""}
     service = {"ID": str(port), "Address": "", "Port": port, "Tags": [note], "Meta": {"Node": note}}
     node = {"Node": "n1", "Address": "10.0.0.1"}
@@ -24,7 +24,7 @@ def entry(port, rank=0, weight=1, status="passing", note=""):
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_shares_follow_the_weights_of_the_least_doubted_with_the_best_rank(seed):
+def test_shares_follow_the_weights_of_the_least_doubted_with_the_best_rank(seed: int) -> None:
     draw = random.Random(seed)
     random.seed(seed)
     rows = {port: (draw.randrange(3), draw.randrange(2), draw.randrange(4)) for port in range(8)}
@@ -38,7 +38,7 @@ def test_shares_follow_the_weights_of_the_least_doubted_with_the_best_rank(seed)
     assert all(abs(picks[port] / 3000 - weight / sum(weights.values())) < 0.04 for port, weight in weights.items())
 
 
-def test_updates_equal_a_fresh_parse_whatever_the_texts_contain():
+def test_updates_equal_a_fresh_parse_whatever_the_texts_contain() -> None:
     draw, choices = random.Random(1), Choices("web", None)
     for _ in range(200):
         entries = [
@@ -50,14 +50,14 @@ def test_updates_equal_a_fresh_parse_whatever_the_texts_contain():
         assert choices.instances == parse_health(entries)
 
 
-def test_one_call_tries_a_failed_instance_while_the_others_avoid_it():
+def test_one_call_tries_a_failed_instance_while_the_others_avoid_it() -> None:
     choices = Choices("web", None, parse_health([entry(1), entry(2)]))
     failed, bad = calling.AvoidedAddresses(), choices.instances[0].address
 
-    def tries():
+    def tries() -> calling.CallTries:
         return calling.CallTries(failed, calling.AvoidedAddresses(), timeout=1, idempotent=True, standby=False)
 
-    def chosen():
+    def chosen() -> set[int]:
         return {tries().choose(choices).port for _ in range(100)}
 
     failed.add(bad, 0)
@@ -68,7 +68,7 @@ def test_one_call_tries_a_failed_instance_while_the_others_avoid_it():
 
 
 @pytest.mark.usefixtures("agent")
-def test_dropped_lists_free_their_threads():
+def test_dropped_lists_free_their_threads() -> None:
     before = set(threading.enumerate())
 
     for _ in range(20):

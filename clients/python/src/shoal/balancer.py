@@ -205,8 +205,8 @@ class Balancer:
         """Return `request(address, timeout)` for one instance, and try others if that instance fails.
 
         `request` makes one request, and must give up after `timeout` seconds. After a network error or a timeout, calls
-        avoid that instance for 10 s, and then until one trial call succeeds. There are three tries at most, and the last
-        one's exception is raised as it is. Other exceptions, such as for an HTTP status, are raised at once.
+        avoid that instance for 10 s, and then until one trial call succeeds. There are three tries at most, and the
+        last one's exception is raised as it is. Other exceptions, such as for an HTTP status, are raised at once.
 
         - `idempotent`: the request is safe to repeat. Otherwise it is retried only if it is known not to have been
           sent, because the connection could not be made or because `request` has raised `TryAnotherError`.

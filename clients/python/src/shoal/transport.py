@@ -180,7 +180,9 @@ class Agent:
 
         `silence_max` is for an answer that goes on: how many seconds can pass without a byte.
         """
-        target = self._route.address(is_lookup=path.startswith(("/v1/health/", "/v1/shoal/watch")))
+        target = self._route.address(
+            is_lookup=path.startswith(("/v1/health/", "/v1/shoal/resolve/", "/v1/shoal/watch"))
+        )
         address, connection = target.text, target.connection(self.timeout)
         connection.response_class = _OwnResponse
 
