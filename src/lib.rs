@@ -95,6 +95,10 @@
         reason = "the agent uses more of a node than other programs"
     )
 )]
+#![allow(
+    rustdoc::private_intra_doc_links,
+    reason = "the hidden modules are read with --document-private-items"
+)]
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests of real time read real clocks"))]
 
 #[cfg(feature = "agent")]

@@ -1,4 +1,4 @@
-use super::{HostPort, Port, parse_http_url};
+use super::{HostPort, Port};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -66,7 +66,10 @@ impl CheckTarget {
     /// The port that it connects to. A script has none.
     pub fn port(&self) -> Option<Port> {
         match self {
-            Self::Http(request) => parse_http_url(&request.url, None).ok()?.port_or_known_default(),
+            #[cfg(feature = "http-checks")]
+            Self::Http(request) => super::parse_http_url(&request.url, None).ok()?.port_or_known_default(),
+            #[cfg(not(feature = "http-checks"))]
+            Self::Http(_) => None,
             Self::Tcp { address, .. }
             | Self::Udp { address }
             | Self::Grpc { address, .. }
@@ -79,8 +82,11 @@ impl CheckTarget {
     pub(crate) fn at_port(&self, port: Port) -> Option<Self> {
         let mut moved = self.clone();
         match &mut moved {
+            #[cfg(not(feature = "http-checks"))]
+            Self::Http(_) => return None,
+            #[cfg(feature = "http-checks")]
             Self::Http(request) => {
-                let mut url = parse_http_url(&request.url, None).ok()?;
+                let mut url = super::parse_http_url(&request.url, None).ok()?;
                 url.set_port(Some(port)).ok()?;
                 request.url = url.into();
             }

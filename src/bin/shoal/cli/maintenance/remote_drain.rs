@@ -21,10 +21,10 @@ pub(in crate::cli) async fn begin(
     output: &mut Output<'_>,
 ) -> Result<Exit, CliFailure> {
     let outcome = send(client, drain, true, force, output).await?;
-    output.done(format_args!("{} is in maintenance until `{}`", drain.subject(), off_command(&drain)))?;
+    output.done(format_args!("{} is in maintenance until `{}`", drain.subject(), off_command(drain)))?;
     crate::cli::register::print_warning(client, output);
     for other in outcome.remaining.iter().filter(|other| other.service == drain.service) {
-        output.note(on_one_line(&format!("that command also ends the {}", drain_origin(&other))));
+        output.note(on_one_line(&format!("that command also ends the {}", drain_origin(other))));
     }
     require_confirmation(&outcome)
 }
@@ -43,7 +43,7 @@ pub(in crate::cli) async fn end(
     }
     crate::cli::register::print_warning(client, output);
     for ended in &outcome.changed {
-        output.note(on_one_line(&format!("ended the {}", drain_origin(&ended))));
+        output.note(on_one_line(&format!("ended the {}", drain_origin(ended))));
     }
     outcome.remaining.iter().for_each(|drain| note_remaining(drain, output));
     for service in outcome.local_maintenance.iter().cloned() {
@@ -70,8 +70,8 @@ pub(in crate::cli) async fn end(
 }
 
 pub(in crate::cli) fn note_remaining(drain: &DrainReport, output: &mut Output<'_>) {
-    let (subject, origin) = (drain.subject(), on_one_line(&drain_origin(&drain)));
-    output.note(format_args!("{subject} stays in maintenance until `{}` ({origin})", off_command(&drain)));
+    let (subject, origin) = (drain.subject(), on_one_line(&drain_origin(drain)));
+    output.note(format_args!("{subject} stays in maintenance until `{}` ({origin})", off_command(drain)));
 }
 
 async fn send(

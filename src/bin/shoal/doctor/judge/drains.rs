@@ -13,9 +13,9 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         };
         report.add(
             DoctorFinding::new(FindingName::RemoteDrain, Severity::Note, drain.subject())
-                .seen(drain_origin(&drain))
+                .seen(drain_origin(drain))
                 .means(means)
-                .remedy(format!("once the host is repaired or replaced, run `{}`", off_command(&drain))),
+                .remedy(format!("once the host is repaired or replaced, run `{}`", off_command(drain))),
         );
     }
 }
