@@ -47,7 +47,6 @@ pub use config::{AgentConfig, ConfigFault, Origin};
 #[doc(hidden)]
 pub use config_check::{config_check, restart_check};
 pub use error::StartError;
-#[cfg(target_os = "linux")]
 #[doc(hidden)]
 pub use logging::LogControl;
 #[doc(hidden)]
