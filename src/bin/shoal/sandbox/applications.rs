@@ -2,7 +2,7 @@
 
 use super::hosts::PowerState;
 use super::processes;
-use super::timeline::Timeline;
+use super::timeline::SandboxTimeline;
 use crate::console::table::{cut, on_one_line};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -61,7 +61,7 @@ impl SandboxApplication {
         command: String,
         mark: u64,
         host: String,
-        timeline: Timeline,
+        timeline: SandboxTimeline,
     ) -> Self {
         let (orders, received) = mpsc::unbounded_channel();
         let (status, command) =

@@ -5,7 +5,7 @@ use super::faults::NetworkFaults;
 use super::hosts::{HostFault, SandboxCluster};
 use super::isolation;
 use super::lookups::{self, WaitTimeout};
-use super::timeline::Timeline;
+use super::timeline::SandboxTimeline;
 use crate::console::table::cut;
 use anyhow::{Context as _, bail, ensure};
 use axum::Router;
@@ -27,7 +27,7 @@ pub(super) struct SandboxState {
     pub(super) description: SandboxDescription,
     /// Faults take turns.
     pub(super) cluster: Arc<Mutex<SandboxCluster>>,
-    pub(super) timeline: Timeline,
+    pub(super) timeline: SandboxTimeline,
     /// Begins each path, because every user of the machine can reach the port.
     pub(super) secret: String,
 }

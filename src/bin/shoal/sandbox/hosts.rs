@@ -5,7 +5,7 @@ use super::args::{HostSpec, SandboxArgs};
 use super::directory::{HostDescription, KEY_FILE};
 use super::faults::{NetworkFaults, UplinkFaults};
 use super::isolation::{self, IsolatedNetwork, NetworkStack};
-use super::timeline::Timeline;
+use super::timeline::SandboxTimeline;
 use crate::guests::GuestAgent;
 use anyhow::{Context as _, bail};
 use futures_util::future::join_all;
@@ -128,7 +128,7 @@ pub(super) struct SandboxCluster {
     /// Pauses agents. Without `isolated`, it also cuts their traffic.
     network: Arc<Network>,
     pub(super) isolated: Option<IsolatedNetwork>,
-    pub(super) timeline: Timeline,
+    pub(super) timeline: SandboxTimeline,
     /// What the user should know about the hosts' configuration.
     pub(super) notes: BTreeSet<String>,
 }
@@ -140,7 +140,7 @@ impl SandboxCluster {
             faults: NetworkFaults::default(),
             network: Arc::default(),
             isolated,
-            timeline: Timeline::new(),
+            timeline: SandboxTimeline::new(),
             notes: BTreeSet::new(),
         }
     }

@@ -55,7 +55,7 @@ struct LookupText {
 }
 
 #[derive(Clone)]
-pub(super) struct Timeline {
+pub(super) struct SandboxTimeline {
     began: Instant,
     state: Arc<Mutex<TimelineState>>,
     /// For each host, the time up to which its lookups are recorded.
@@ -63,7 +63,7 @@ pub(super) struct Timeline {
     compare_now: Arc<Notify>,
 }
 
-impl Timeline {
+impl SandboxTimeline {
     pub(super) fn new() -> Self {
         Self {
             began: Instant::now(),

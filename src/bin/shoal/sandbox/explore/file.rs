@@ -1,6 +1,6 @@
 //! Reads the file that describes an application: its hosts, their commands and one probe.
 
-use super::verdict::Verdict;
+use super::verdict::TrialVerdict;
 use crate::sandbox::args::{self, HostSpec};
 use anyhow::{Context as _, bail, ensure};
 use serde::Deserialize;
@@ -34,7 +34,7 @@ pub(super) struct HostGroup {
     #[serde(default)]
     pub(super) run: Vec<String>,
     pub(super) config_dir: Option<PathBuf>,
-    accept: Option<Verdict>,
+    accept: Option<TrialVerdict>,
 }
 
 #[derive(Debug)]
@@ -45,7 +45,7 @@ pub(super) enum ProbeAction {
 
 /// Hosts are numbers here, in the order of the file.
 #[derive(Debug)]
-pub(super) struct Application {
+pub(super) struct ExploredApplication {
     /// The file's directory, in which the commands run.
     pub(super) directory: PathBuf,
     pub(super) env: BTreeMap<String, String>,
@@ -59,7 +59,7 @@ pub(super) struct Application {
     pub(super) probe_host: usize,
 }
 
-impl Application {
+impl ExploredApplication {
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
         let (_, text) = shoal::node::files::read_input(path, FILE_BYTES_MAX)?;
         Self::parse(&text, std::path::absolute(path)?.parent().context("expected a file")?)
@@ -116,8 +116,8 @@ impl Application {
     }
 
     /// The worst verdict that a fault of this host may get.
-    pub(super) fn accepted(&self, host: usize) -> Verdict {
-        self.group(host).accept.unwrap_or(Verdict::Recovers)
+    pub(super) fn accepted(&self, host: usize) -> TrialVerdict {
+        self.group(host).accept.unwrap_or(TrialVerdict::Recovers)
     }
 
     /// Whether the probe cannot do without this host, so that its failure would prove nothing.

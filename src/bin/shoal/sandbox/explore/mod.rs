@@ -17,7 +17,7 @@ pub(super) use args::ExploreArgs;
 
 use crate::console::signals::signals;
 use anyhow::{Context as _, bail};
-use file::Application;
+use file::ExploredApplication;
 use futures_util::StreamExt as _;
 use plan::PlannedFault;
 use report::{ExploreReport, FaultRow};
@@ -27,7 +27,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use tokio::sync::RwLock;
 use trial::TrialResult;
-use verdict::Verdict;
+use verdict::TrialVerdict;
 
 /// A trial mostly waits, so several share a core.
 const JOBS_PER_CORE: usize = 5;
@@ -58,7 +58,8 @@ pub(super) async fn run(
 }
 
 async fn explore(args: &ExploreArgs, err: &mut dyn Write) -> anyhow::Result<ExploreReport> {
-    let application = Application::read(&args.file).with_context(|| args.file.display().to_string())?;
+    let application =
+        ExploredApplication::read(&args.file).with_context(|| args.file.display().to_string())?;
     let is_terminal = std::io::stderr().is_terminal();
     let mut show_progress = |text: &str| is_terminal && write!(err, "\r\x1b[K{text}").is_ok();
     show_progress("starting the application without a fault");
@@ -86,7 +87,7 @@ async fn explore(args: &ExploreArgs, err: &mut dyn Write) -> anyhow::Result<Expl
 }
 
 struct Explorer<'a> {
-    application: &'a Application,
+    application: &'a ExploredApplication,
     args: &'a ExploreArgs,
     /// A trial that has to run alone takes this exclusively.
     machine: RwLock<()>,
@@ -100,14 +101,14 @@ impl Explorer<'_> {
         let accepts = self.application.accepted(fault.target);
         let first = self.attempt(fault, accepts).await?;
         let second = if first.outcome.verdict > accepts {
-            Some(self.attempt(fault, Verdict::Stuck).await?)
+            Some(self.attempt(fault, TrialVerdict::Stuck).await?)
         } else {
             None
         };
         Ok(FaultRow::new(accepts, first, second))
     }
 
-    async fn attempt(&self, fault: &PlannedFault, accepts: Verdict) -> anyhow::Result<TrialResult> {
+    async fn attempt(&self, fault: &PlannedFault, accepts: TrialVerdict) -> anyhow::Result<TrialResult> {
         let run = async || trial::run(self.application, self.args, fault, self.calm_start, accepts).await;
         let shared = self.machine.read().await;
         let mut result = run().await;

@@ -1,6 +1,6 @@
 //! Decides which faults to try, and which of several hosts that are alike each one hits.
 
-use super::file::Application;
+use super::file::ExploredApplication;
 use anyhow::Context as _;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +32,7 @@ pub(super) const LOSS_PERCENT: u32 = 20;
 
 impl PlannedFault {
     /// In the words of the sandbox's subcommands.
-    pub(super) fn label(self, application: &Application) -> String {
+    pub(super) fn label(self, application: &ExploredApplication) -> String {
         let target = application.name(self.target);
         match self.kind {
             FaultKind::Stop => format!("stop {target}"),
@@ -48,7 +48,7 @@ impl PlannedFault {
     }
 
     /// A client with one connection picks its server at random, so each trial aims at the busiest of the hosts that are alike.
-    pub(super) fn aimed(self, application: &Application, traffic: &Traffic) -> Self {
+    pub(super) fn aimed(self, application: &ExploredApplication, traffic: &Traffic) -> Self {
         // A worker that only fetches its jobs is nobody's server, so links count in both directions, but served ones first.
         let ends = probed_links(application, traffic).into_iter().flat_map(|(from, to)| {
             let frames = traffic[&(from, to)];
@@ -68,7 +68,7 @@ impl PlannedFault {
 }
 
 /// The links that the probe may depend on: those that connect to its host, in either direction.
-pub(super) fn probed_links(application: &Application, traffic: &Traffic) -> BTreeSet<(usize, usize)> {
+pub(super) fn probed_links(application: &ExploredApplication, traffic: &Traffic) -> BTreeSet<(usize, usize)> {
     let (mut reached, mut links) = (vec![application.probe_host], BTreeSet::new());
     while let Some(host) = reached.pop() {
         let own = traffic.keys().filter(|(from, to)| *from == host || *to == host);
@@ -77,7 +77,7 @@ pub(super) fn probed_links(application: &Application, traffic: &Traffic) -> BTre
     links
 }
 
-pub(super) fn faults(application: &Application, traffic: &Traffic) -> Vec<PlannedFault> {
+pub(super) fn faults(application: &ExploredApplication, traffic: &Traffic) -> Vec<PlannedFault> {
     use FaultKind::{Crash, Cut, Hang, KillAgent, Lose, Partition, PowerOff, Slow, Stop};
     let kinds = |(from, to)| (application.kind(from), application.kind(to));
     let links = probed_links(application, traffic).into_iter().map(kinds);
@@ -103,7 +103,7 @@ pub(super) fn faults(application: &Application, traffic: &Traffic) -> Vec<Planne
 pub(super) fn select(
     all: Vec<PlannedFault>,
     only: &[String],
-    application: &Application,
+    application: &ExploredApplication,
 ) -> anyhow::Result<Vec<PlannedFault>> {
     if only.is_empty() {
         return Ok(all);
@@ -131,9 +131,10 @@ pub(super) fn select(
 mod tests {
     use super::*;
 
-    fn shop() -> Application {
+    fn shop() -> ExploredApplication {
         let groups = "[{ names = ['web'] }, { names = ['c1', 'c2'] }, { names = ['db'] }, { names = ['worker'] }, { names = ['idle'] }]";
-        Application::parse(&format!("probe.url = 'http://web/'\nhosts = {groups}"), "/".as_ref()).unwrap()
+        ExploredApplication::parse(&format!("probe.url = 'http://web/'\nhosts = {groups}"), "/".as_ref())
+            .unwrap()
     }
 
     #[test]

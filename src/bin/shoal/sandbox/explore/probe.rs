@@ -1,7 +1,7 @@
 //! Sends an application's probe ten times a second, whether or not earlier ones have finished, as its users would.
 
-use super::file::{Application, ProbeAction};
-use super::site::Site;
+use super::file::{ExploredApplication, ProbeAction};
+use super::site::TrialSandbox;
 use super::verdict::ProbeResult;
 use crate::console::table::{cut, on_one_line};
 use anyhow::{Context as _, bail};
@@ -49,8 +49,8 @@ pub(super) struct Prober {
 
 impl Prober {
     pub(super) async fn start(
-        application: &Application,
-        site: &Site<'_>,
+        application: &ExploredApplication,
+        site: &TrialSandbox<'_>,
         deadline: Duration,
     ) -> anyhow::Result<Self> {
         let route = match &application.probe {

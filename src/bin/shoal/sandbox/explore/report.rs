@@ -1,10 +1,10 @@
 //! The result of an exploration, as a table and as JSON. `docs/reference/explore.md` lists the fields.
 
 use super::ExploreArgs;
-use super::file::Application;
+use super::file::ExploredApplication;
 use super::plan::{self, FaultKind};
 use super::trial::{CalmRun, TrialResult};
-use super::verdict::{FaultOutcome, Verdict};
+use super::verdict::{FaultOutcome, TrialVerdict};
 use crate::console::table::{TextTable, cut};
 use crate::sandbox::timeline::TimelineEntry;
 use serde::Serialize;
@@ -24,7 +24,7 @@ pub(super) struct FaultRow {
     outcome: FaultOutcome,
     pub(super) accepted: bool,
     /// The verdict of a first trial, if only that one was worse than accepted.
-    first_verdict: Option<Verdict>,
+    first_verdict: Option<TrialVerdict>,
     timeline: Vec<TimelineEntry>,
     /// The host that was hit, unless only its agent was.
     #[serde(skip)]
@@ -38,7 +38,7 @@ pub(super) struct FaultRow {
 }
 
 impl FaultRow {
-    pub(super) fn new(accepts: Verdict, first: TrialResult, second: Option<TrialResult>) -> Self {
+    pub(super) fn new(accepts: TrialVerdict, first: TrialResult, second: Option<TrialResult>) -> Self {
         let first_verdict = first.outcome.verdict;
         let TrialResult { fault, label, outcome, timeline, logs, has_collided, aftermath, .. } =
             second.unwrap_or(first);
@@ -60,12 +60,12 @@ impl FaultRow {
             &self.outcome;
         let error = error.as_deref().map(|error| cut(error, ERROR_CHARS_MAX));
         let mut note = match (verdict, last_failure_s, error) {
-            (Verdict::Recovers, Some(last_s), Some(error)) => format!("{error}, until {last_s:.1} s"),
-            (Verdict::Down, Some(last_s), Some(error)) if last_s - fault_s > 5.0 => {
+            (TrialVerdict::Recovers, Some(last_s), Some(error)) => format!("{error}, until {last_s:.1} s"),
+            (TrialVerdict::Down, Some(last_s), Some(error)) if last_s - fault_s > 5.0 => {
                 format!("{error}, until {:.0} s after the repair", last_s - fault_s)
             }
-            (Verdict::Down, _, Some(error)) => format!("{error}, until the repair"),
-            (Verdict::Stuck, _, Some(error)) => format!("{error}, even after the repair"),
+            (TrialVerdict::Down, _, Some(error)) => format!("{error}, until the repair"),
+            (TrialVerdict::Stuck, _, Some(error)) => format!("{error}, even after the repair"),
             _ => String::new(),
         };
         if let Some(first) = self.first_verdict {
@@ -103,7 +103,7 @@ pub(super) struct ExploreReport {
 impl ExploreReport {
     /// Also saves the logs.
     pub(super) fn new(
-        application: &Application,
+        application: &ExploredApplication,
         args: &ExploreArgs,
         calm: CalmRun,
         faults: Vec<FaultRow>,

@@ -1,7 +1,7 @@
 //! One isolated sandbox with the application's commands, and the faults that only their parent can cause.
 
 use super::ExploreArgs;
-use super::file::Application;
+use super::file::ExploredApplication;
 use super::plan::Traffic;
 use crate::sandbox::directory::SandboxDescription;
 use crate::sandbox::{lookups, processes};
@@ -29,16 +29,19 @@ struct RunningCommand {
 }
 
 /// Dropping it closes the sandbox's pipe, which ends all of its processes.
-pub(super) struct Site<'a> {
-    application: &'a Application,
+pub(super) struct TrialSandbox<'a> {
+    application: &'a ExploredApplication,
     description: SandboxDescription,
     sandbox: Child,
     commands: Vec<RunningCommand>,
     logs: TempDir,
 }
 
-impl<'a> Site<'a> {
-    pub(super) async fn start(application: &'a Application, args: &ExploreArgs) -> anyhow::Result<Self> {
+impl<'a> TrialSandbox<'a> {
+    pub(super) async fn start(
+        application: &'a ExploredApplication,
+        args: &ExploreArgs,
+    ) -> anyhow::Result<Self> {
         let logs = tempfile::Builder::new().prefix("shoal-explore-").tempdir()?;
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["sandbox", "--isolate", "--hosts", &application.host_list, "--profile", &args.profile]);

@@ -1,11 +1,11 @@
 //! Starts the application in a fresh sandbox, causes one fault, repairs it, and probes all the while.
 
 use super::ExploreArgs;
-use super::file::Application;
+use super::file::ExploredApplication;
 use super::plan::{DELAY_MS, FaultKind, LOSS_PERCENT, PlannedFault, Traffic};
 use super::probe::Prober;
-use super::site::Site;
-use super::verdict::{self, FaultOutcome, PROOF, ProbeResult, Verdict, successes_in_a_row};
+use super::site::TrialSandbox;
+use super::verdict::{self, FaultOutcome, PROOF, ProbeResult, TrialVerdict, successes_in_a_row};
 use crate::console::table::on_one_line;
 use crate::sandbox::timeline::{TimelineCopy, TimelineEntry};
 use anyhow::{anyhow, bail};
@@ -53,7 +53,10 @@ pub(super) struct TrialResult {
     pub(super) has_collided: bool,
 }
 
-pub(super) async fn run_calm(application: &Application, args: &ExploreArgs) -> anyhow::Result<CalmRun> {
+pub(super) async fn run_calm(
+    application: &ExploredApplication,
+    args: &ExploreArgs,
+) -> anyhow::Result<CalmRun> {
     let (site, prober, mut calm) = start(application, args).await?;
     let before = site.traffic().await?;
     let probes = prober.run(Instant::now(), async |probes| probes.len() >= PROOF).await;
@@ -68,11 +71,11 @@ pub(super) async fn run_calm(application: &Application, args: &ExploreArgs) -> a
 
 /// If the verdict is worse than `accepts` even before the repair, the trial ends there, because a second one will count.
 pub(super) async fn run(
-    application: &Application,
+    application: &ExploredApplication,
     args: &ExploreArgs,
     fault: &PlannedFault,
     calm_start: Duration,
-    accepts: Verdict,
+    accepts: TrialVerdict,
 ) -> anyhow::Result<TrialResult> {
     let (mut site, prober, calm) = start(application, args).await?;
     let fault = fault.aimed(application, &calm.traffic);
@@ -155,10 +158,10 @@ pub(super) async fn run(
 }
 
 async fn start<'a>(
-    application: &'a Application,
+    application: &'a ExploredApplication,
     args: &ExploreArgs,
-) -> anyhow::Result<(Site<'a>, Prober, CalmRun)> {
-    let mut site = Site::start(application, args).await?;
+) -> anyhow::Result<(TrialSandbox<'a>, Prober, CalmRun)> {
+    let mut site = TrialSandbox::start(application, args).await?;
     let (prober, client, began) =
         (Prober::start(application, &site, args.deadline).await?, site.client()?, Instant::now());
     let (mut catalog, mut traffic, mut steady_from) = (Vec::new(), Traffic::new(), 0);
@@ -242,7 +245,7 @@ async fn unhealthy_service(client: &Client) -> Option<String> {
 }
 
 /// A replica that has not registered yet would make its twin look like the only instance.
-fn unequal_hosts(application: &Application, rows: &[RoutingRow]) -> Option<String> {
+fn unequal_hosts(application: &ExploredApplication, rows: &[RoutingRow]) -> Option<String> {
     let services = |host| {
         BTreeSet::from_iter(
             rows.iter().filter(|row| row.node == application.name(host)).map(|row| &row.service),
@@ -258,8 +261,8 @@ fn unequal_hosts(application: &Application, rows: &[RoutingRow]) -> Option<Strin
 }
 
 async fn cause(
-    site: &Site<'_>,
-    application: &Application,
+    site: &TrialSandbox<'_>,
+    application: &ExploredApplication,
     PlannedFault { kind, target }: PlannedFault,
 ) -> anyhow::Result<()> {
     let name = application.name(target);
@@ -283,7 +286,10 @@ async fn cause(
     Ok(())
 }
 
-async fn repair(site: &mut Site<'_>, PlannedFault { kind, target }: PlannedFault) -> anyhow::Result<()> {
+async fn repair(
+    site: &mut TrialSandbox<'_>,
+    PlannedFault { kind, target }: PlannedFault,
+) -> anyhow::Result<()> {
     match kind {
         FaultKind::Stop | FaultKind::Crash => site.restart_commands(target).await,
         FaultKind::PowerOff => {

@@ -11,14 +11,14 @@ const SLOW_S: f64 = 1.0;
 /// Less is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Verdict {
+pub(super) enum TrialVerdict {
     Survives,
     Recovers,
     Down,
     Stuck,
 }
 
-impl Verdict {
+impl TrialVerdict {
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Survives => "survives",
@@ -39,7 +39,7 @@ pub(super) struct ProbeResult {
 
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct FaultOutcome {
-    pub(super) verdict: Verdict,
+    pub(super) verdict: TrialVerdict,
     pub(super) probes: usize,
     pub(super) failed: usize,
     /// They succeeded, but took more than a second.
@@ -67,13 +67,13 @@ pub(super) fn judge(during_fault: &[ProbeResult], after_repair: &[ProbeResult]) 
     let all = || during_fault.iter().chain(after_repair);
     let errors: Vec<&String> = all().filter_map(|probe| probe.error.as_ref()).collect();
     let verdict = if ends_down(after_repair) {
-        Verdict::Stuck
+        TrialVerdict::Stuck
     } else if ends_down(during_fault) {
-        Verdict::Down
+        TrialVerdict::Down
     } else if errors.is_empty() {
-        Verdict::Survives
+        TrialVerdict::Survives
     } else {
-        Verdict::Recovers
+        TrialVerdict::Recovers
     };
     let frequency = |error: &&&String| errors.iter().filter(|other| other == error).count();
     FaultOutcome {
@@ -104,14 +104,14 @@ mod tests {
     #[test]
     fn verdict_depends_on_how_each_phase_ends() {
         for (during, after, expected) in [
-            (".....", "...", Verdict::Survives),
-            ("xx...", "...", Verdict::Recovers),
-            ("..1.1", "...", Verdict::Recovers),
-            (".....", "x...", Verdict::Recovers),
-            ("xxxxx", "xx...", Verdict::Down),
-            ("hhhhh", "...", Verdict::Down),
-            ("xxxxx", "xxx", Verdict::Stuck),
-            (".....", ".hh", Verdict::Stuck),
+            (".....", "...", TrialVerdict::Survives),
+            ("xx...", "...", TrialVerdict::Recovers),
+            ("..1.1", "...", TrialVerdict::Recovers),
+            (".....", "x...", TrialVerdict::Recovers),
+            ("xxxxx", "xx...", TrialVerdict::Down),
+            ("hhhhh", "...", TrialVerdict::Down),
+            ("xxxxx", "xxx", TrialVerdict::Stuck),
+            (".....", ".hh", TrialVerdict::Stuck),
         ] {
             assert_eq!(judge(&probes(during), &probes(after)).verdict, expected, "{during} {after}");
         }
