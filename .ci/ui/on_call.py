@@ -76,7 +76,7 @@ def reload(page: Any) -> None:
 
 
 def expect_recovery(page: Any, selector: str, pattern: str) -> None:
-    """Waits for a text, and until the panel shows no error beside it."""
+    """Waits for a text, and until the panel shows no error next to it."""
     expect_text(page, selector, pattern)
     page.wait(f"!/did not answer|denied|could not be loaded/i.test({element(selector)}.innerText)", "no error")
 
@@ -327,7 +327,7 @@ class OnCall:
             page.wait(f"{shares} === ',100 %,'", "the only returned instance")
 
     def crash_stays_visible_until_it_is_dismissed(self) -> None:
-        """The server of a `shoal run` is killed beside a healthy instance."""
+        """The server of a `shoal run` is killed alongside a healthy instance."""
         agent = self._start("crashing")
         agent.register("web", ID="web-1")
         environment = {name: value for name, value in os.environ.items() if not name.startswith("SHOAL_")}
