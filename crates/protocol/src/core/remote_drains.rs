@@ -8,7 +8,7 @@
 //!
 //! After a switch of keys, a host cannot tell whether it has returned to its cluster or moved to another of the same name. So it
 //! *brings* only the drains of itself, and publishes none of them. It obeys them until it has its new peers' catalog, which has them
-//! too if they still apply.
+//! too if they still apply. Only in the rollout of a key file does a host keep its whole ledger.
 
 use super::context::Cx;
 use super::deadline::AgentTimer;

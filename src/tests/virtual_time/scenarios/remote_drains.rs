@@ -305,3 +305,38 @@ fn host_that_switches_keys_spreads_no_drain_and_obeys_its_own_until_it_has_its_p
         });
     }
 }
+
+/// Reinstalled hosts form a cluster with the new key and without drains, which the other hosts join early if it is large enough.
+#[test]
+fn drains_survive_the_rollout_of_a_key_file_in_which_hosts_are_reinstalled() {
+    for seed in shoal_testkit::seeds(1..41) {
+        script(&DayPlan { seed, ..DayPlan::calm(HOSTS) }, async |day| {
+            day.audits_writes.set(false);
+            let rng = &mut SmallRng::seed_from_u64(seed);
+            for node in ["h1", "absent"] {
+                insist(FIRST, &format!("/v1/shoal/drains/{node}?force"), &Value::Null).await;
+            }
+            sleep(seconds(10)).await;
+            let drains = listed(FIRST).await.unwrap();
+            assert_eq!(drains.len(), 2);
+
+            let join = ["'h0'", "'h0', 'h1'", "'h0', 'h4'"][rng.random_range(0..3)];
+            let (reinstalled, witness) = (rng.random_range(1..HOSTS), RefCell::default());
+            for number in 0..HOSTS {
+                let host = HostId(number);
+                day.host(host).write("gossip.key", &key(50).to_base64());
+                day.host(host).configure("east", join, None);
+                if number < reinstalled {
+                    reinstall(day, host, &witness).await;
+                } else {
+                    begin(day, number, Outage(Stop, AtOnce), 0).await.unwrap();
+                }
+                sleep(seconds(rng.random_range(1..20))).await;
+            }
+            sleep(seconds(60)).await;
+            for host in (0..HOSTS).map(HostId) {
+                assert_eq!(listed(host).await.unwrap(), drains, "seed {seed}, {host:?}");
+            }
+        });
+    }
+}

@@ -202,7 +202,8 @@ impl Agent {
             SearchInput::Begin { members: &[RememberedMember::at(responder)], has_names: false },
             now,
         );
-        self.restore_drains(&old.drains.ledger().brought_by(own), now);
+        let ledger = old.drains.ledger();
+        self.restore_drains(&if found.is_rollout { ledger.clone() } else { ledger.brought_by(own) }, now);
         self.cx.out.emit(Event::KeyringChanged);
         let switch = KeySwitch {
             responder,

@@ -37,6 +37,8 @@ pub(crate) struct FoundKeys {
     pub(crate) keyring: Keyring,
     /// 32 unpredictable bytes.
     pub(crate) secret: [u8; 32],
+    /// See [`KeySearch::is_rollout`].
+    pub(crate) is_rollout: bool,
 }
 
 impl Keys {
@@ -274,6 +276,7 @@ impl Keys {
         let mut key_search = self.key_search.take()?;
         Some(FoundKeys {
             responder,
+            is_rollout: key_search.is_rollout(),
             secret: key_search.secret(),
             keyring: Keyring::joining(key_search.keys())?,
         })
