@@ -9,6 +9,7 @@
 
 use super::listeners::{self, ListenerFaults};
 use crate::model::consul_copy::original_id;
+use crate::model::remote_drains::{self, DrainLedger};
 use crate::model::{Alias, CheckId, CheckKind, CheckStatus, InstanceId, LocalCheck, LocalState, NodeKey};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -144,7 +145,7 @@ impl Aliases {
     /// The status of the alias check `id`, which has its target on this host.
     pub(super) fn verdict_here(
         &self,
-        host @ (state, _): HostHealth<'_>,
+        host @ (state, ..): HostHealth<'_>,
         id: &CheckId,
         alias: &Alias,
     ) -> AliasStatus {
@@ -161,7 +162,7 @@ impl Aliases {
 
     fn look(
         &self,
-        host @ (state, listener_faults): HostHealth<'_>,
+        host @ (state, listener_faults, drains): HostHealth<'_>,
         service: Option<&InstanceId>,
         seen: &mut BTreeSet<CheckId>,
         worst: &mut Worst,
@@ -169,6 +170,13 @@ impl Aliases {
         let service = service.and_then(|id| followed_instance(state, id));
         if let Some(fault) = service.and_then(|id| listener_faults.get(id)) {
             worst.take(listeners::NAME, CheckStatus::Critical, fault);
+        }
+        if let Some(record) = service.and_then(|id| state.services.get(id))
+            && drains
+                .of_node(self.own)
+                .any(|(_, drain)| drain.names(record.id.as_str(), record.name.as_str()))
+        {
+            worst.take(remote_drains::CHECK_NAME, CheckStatus::Critical, "the instance is drained");
         }
         let own = service.into_iter().flat_map(|service| state.checks.of(Some(service)));
         for check in state.checks.of(None).chain(own).filter(|check| check.counts()) {
@@ -191,7 +199,7 @@ impl Aliases {
 }
 
 /// All that decides the health of this host's instances.
-type HostHealth<'a> = (&'a LocalState, &'a ListenerFaults);
+type HostHealth<'a> = (&'a LocalState, &'a ListenerFaults, &'a DrainLedger);
 
 /// The instance whose checks stand for the target `id`. While an instance moves from Consul, that is its copy until the
 /// checks of the new registration have results.

@@ -24,7 +24,6 @@ use crate::core::local;
 use crate::core::replica::OwnTable;
 use crate::core::replica::catalog::Catalog;
 use crate::core::stats::Stats;
-use crate::model::remote_drains::DrainLedger;
 use crate::model::{
     CheckId, CheckStatus, EntryKey, HolderCommand, HolderError, InstanceId, Instant, LocalCommand,
     LocalError, LocalState, NodeKey,
@@ -38,8 +37,6 @@ use std::time::Duration;
 /// This host's registrations.
 pub(crate) struct LocalRegistry {
     registrations: Registrations,
-    /// The remote drains that the table reflects.
-    drains: DrainLedger,
 }
 
 /// The result of a check run; see [`Event::CheckDue`].
@@ -107,10 +104,7 @@ pub(crate) fn dry_run_holder(
 impl LocalRegistry {
     pub(crate) fn new(state: LocalState, cx: &Cx) -> Self {
         // It draws from a copy, so that the agent's other random choices do not depend on it.
-        Self {
-            registrations: Registrations::new(cx.own.key(), state, cx.rng.clone()),
-            drains: DrainLedger::default(),
-        }
+        Self { registrations: Registrations::new(cx.own.key(), state, cx.rng.clone()) }
     }
 
     pub(crate) const fn state(&self) -> &LocalState {

@@ -1,6 +1,7 @@
 //! Writes this host's registrations as this node's catalog entries.
 
 use super::LocalRegistry;
+use super::aliases::Changed;
 use crate::core::config::Config;
 use crate::core::context::Cx;
 use crate::core::replica::OwnTable;
@@ -93,12 +94,15 @@ impl LocalRegistry {
     /// Publishes this host's remote drains as maintenance checks, for readers that have not received the drain itself. These
     /// checks are no registrations, so they are never saved, and no local command removes them.
     pub(crate) fn follow_drains(&mut self, drains: &DrainLedger, table: &mut OwnTable<'_>, cx: &mut Cx) {
-        let before = std::mem::replace(&mut self.drains, drains.clone());
+        let before = std::mem::replace(&mut self.registrations.drains, drains.clone());
         let is_affected =
             drains.changed_since(&before).iter().any(|(_, drain)| drain.node.key() == cx.own.key());
         if is_affected && cx.own.serves_host() {
             for instance in self.state().services.keys().map(Some).chain([None]) {
                 self.publish(&EntryKey::Check(maintenance_id(instance)), table, cx);
+            }
+            if let Some(after) = self.registrations.followed_here(&Changed::all(), cx.now) {
+                self.set(after, table, cx);
             }
         }
     }
@@ -106,7 +110,7 @@ impl LocalRegistry {
     /// Like [`Self::publish`]. No prefix of the writes has a drained instance without its check.
     pub(super) fn publish_with_drain(&self, key: &EntryKey, table: &mut OwnTable<'_>, cx: &mut Cx) -> bool {
         let check = match key {
-            EntryKey::Service(id) if self.drains.of_node(cx.own.key()).next().is_some() => {
+            EntryKey::Service(id) if self.registrations.drains.of_node(cx.own.key()).next().is_some() => {
                 maintenance_id(Some(id))
             }
             _ => return self.publish(key, table, cx),
@@ -118,7 +122,8 @@ impl LocalRegistry {
     }
 
     fn drain_check(&self, id: &CheckId, cx: &Cx) -> Option<CheckRecord> {
-        self.drains
+        self.registrations
+            .drains
             .check(cx.own.key(), id, &|instance| Some(self.state().services.get(instance)?.name.to_string()))
     }
 

@@ -13,6 +13,7 @@ use crate::core::damping::CheckDamping;
 use crate::core::damping::InstanceRole;
 use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::local;
+use crate::model::remote_drains::DrainLedger;
 use crate::model::{
     Alias, CheckId, CheckRecord, CheckStatus, EntryKey, InstanceId, Instant, LocalCheck, LocalState, NodeKey,
     OnAgentFailure, ServiceRecord, ServiceText,
@@ -31,6 +32,8 @@ pub(super) struct Registrations {
     pub(super) outdated_outputs: OutdatedOutputs,
     pub(super) aliases: Aliases,
     listener_faults: ListenerFaults,
+    /// The remote drains that the table and the alias checks reflect.
+    pub(super) drains: DrainLedger,
 }
 
 /// What a new state changes.
@@ -58,6 +61,7 @@ impl Registrations {
             outdated_outputs: OutdatedOutputs::new(rng),
             aliases: Aliases::new(own),
             listener_faults: ListenerFaults::new(),
+            drains: DrainLedger::default(),
         }
     }
 
@@ -290,7 +294,7 @@ impl Registrations {
     /// changes nothing.
     pub(super) fn followed_here(&self, changed: &Changed, now: Instant) -> Option<LocalState> {
         self.with_verdicts(self.aliases.reached(&self.state, changed), now, |id, alias| {
-            self.aliases.verdict_here((&self.state, &self.listener_faults), id, alias)
+            self.aliases.verdict_here((&self.state, &self.listener_faults, &self.drains), id, alias)
         })
     }
 

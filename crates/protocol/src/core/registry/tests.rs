@@ -73,6 +73,31 @@ fn pass(id: &str) -> LocalCommand {
 }
 
 #[test]
+fn alias_check_follows_a_remote_drain_of_its_target() {
+    use crate::model::remote_drains::{DrainLedger, DrainState, RemoteDrain};
+    let mut rig = RegistryRig::new();
+    for command in [service("db"), service("proxy"), alias("as-db", Some("proxy"), None, Some("db"))] {
+        rig.apply(&command).unwrap();
+    }
+    let mut drains = DrainLedger::default();
+    let drain = RemoteDrain {
+        since_unix_ms: 0,
+        node: name(1),
+        service: Some(instance("db")),
+        reason: String::new(),
+        by: "root@n2".to_owned(),
+    };
+    for (state, expected) in [
+        (DrainState::Active(Arc::new(drain)), CheckStatus::Critical),
+        (drains.end("root@n2".to_owned()), CheckStatus::Passing),
+    ] {
+        drains.merge(1, state);
+        rig.with(|registry, table, cx| registry.follow_drains(&drains, table, cx));
+        assert_eq!(rig.published("as-db").0, expected);
+    }
+}
+
+#[test]
 fn only_a_change_is_published_and_saved() {
     let mut rig = RegistryRig::new();
     rig.apply(&service("web")).expect("accepted");
