@@ -79,8 +79,16 @@ fn health_without_veto(node: &Node, instance: &Instance) -> Health {
     Health::worst(checks.filter(|check| !check.is_veto()).map(Check::health))
 }
 
+/// The instance's own checks tell its role. A warning about its node, such as for a disk that fills up, does not: it must neither
+/// stop writes nor hide a second primary. The node's checks decide only for an instance that has none.
 fn could_be_writer(node: &Node, instance: &Instance) -> bool {
-    node.substitute(instance).is_none() && health_without_veto(node, instance) == Health::Passing
+    let mut own = instance.checks.values().filter(|check| !check.is_veto()).peekable();
+    node.substitute(instance).is_none()
+        && match health_without_veto(node, instance) {
+            Health::Passing => true,
+            Health::Warning => own.peek().is_some() && own.all(|check| check.health() == Health::Passing),
+            Health::Critical | Health::Maintenance => false,
+        }
 }
 
 impl View {

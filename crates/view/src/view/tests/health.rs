@@ -30,7 +30,7 @@ fn change(world: &mut World, random: &mut SmallRng) {
     let id = &format!("i{}", random.random_range(0..2));
     let status =
         [CheckStatus::Passing, CheckStatus::Warning, CheckStatus::Critical][random.random_range(0..3)];
-    match random.random_range(0..16) {
+    match random.random_range(0..17) {
         0..=2 => {
             let service = SERVICES[random.random_range(0..2)];
             let mut record = service_record(id, service, &[], random.random_range(0..2));
@@ -44,6 +44,7 @@ fn change(world: &mut World, random: &mut SmallRng) {
         7 => world.no_check(node, id),
         8 => world.check(node, check_record(NODE_MAINTENANCE, None, CheckStatus::Critical, "")),
         9 | 10 => world.no_check(node, NODE_MAINTENANCE),
+        16 => world.check(node, check_record("disk", None, status.min(CheckStatus::Warning), "")),
         11 => {
             let state =
                 if random.random_bool(0.2) { CatalogState::Unreached } else { CatalogState::Complete };
@@ -67,8 +68,12 @@ fn change(world: &mut World, random: &mut SmallRng) {
 /// The instances that pass by their own checks, with a live agent.
 fn passing<'a>(view: &'a View, service: &str) -> Vec<&'a Arc<Instance>> {
     let passes = |(node, instance): &(&Arc<Node>, &Arc<Instance>)| {
-        let mut checks = node.node_checks().chain(instance.checks.values().filter(|check| !check.is_veto()));
-        checks.all(|check| check.health() == Health::Passing)
+        let own: Vec<_> = instance.checks.values().filter(|check| !check.is_veto()).collect();
+        let is_harmless =
+            |health| health == Health::Passing || (health == Health::Warning && !own.is_empty());
+        own.iter().all(|check| check.health() == Health::Passing)
+            && node.serf.health() == Health::Passing
+            && node.node_checks().all(|check| is_harmless(check.health()))
     };
     view.instances_of(service).filter(passes).map(|(_, instance)| instance).collect()
 }
@@ -190,6 +195,20 @@ fn two_writers_are_in_conflict_until_one_is_drained() {
     world.check("n2", check_record(NODE_MAINTENANCE, None, CheckStatus::Critical, ""));
     assert_eq!(returned(&world.publish(), "db"), ["n3"]);
     assert_eq!(world.publish().check_count(), NODES.len() + 2, "no veto is left");
+}
+
+#[test]
+fn warning_about_a_node_neither_stops_its_writer_nor_hides_a_second_one() {
+    let mut world = World::with_nodes(&NODES);
+    world.service("n2", database("a"));
+    world.check("n2", check_record("disk", None, CheckStatus::Warning, ""));
+    assert!(returned(&world.publish(), "db").is_empty(), "only the node's checks tell its role");
+    world.check("n2", check_record("leader", Some("a"), CheckStatus::Passing, ""));
+    assert_eq!(returned(&world.publish(), "db"), ["n2"]);
+
+    world.service("n3", database("b"));
+
+    assert_eq!(world.publish().health("db").unwrap().0, ServiceHealth::Conflict);
 }
 
 #[test]
