@@ -5,6 +5,7 @@
 
 use super::config::AgentConfig;
 use crate::model::{ALL_INSTANCES_KEY, PRIORITY_KEY, ServiceRecord, is_loopback};
+use crate::serve::api::access::Allowed;
 
 /// The versions from which these notes apply.
 const PREVIOUS_VERSIONS: &str = "0.6.";
@@ -47,6 +48,14 @@ pub(super) fn changes(config: &AgentConfig) -> Vec<String> {
             "only root and the agent's user can reload or stop the agent, or drain its node; list other accounts that do \
              so in access.administer, together with root"
                 .to_owned(),
+        );
+    }
+    let policy = config.access().policy();
+    let is_open = |rule: &Allowed| rule.words.iter().any(|word| word == "*");
+    if !policy.rules.administer.as_ref().is_none_or(is_open) && !policy.callers.as_ref().is_some_and(is_open)
+    {
+        notes.push(
+            "`shoal monitor` needs the right to list callers; add its users to access.callers".to_owned(),
         );
     }
     if config.keys().is_empty() && !config.allow_plaintext() && !config.join().is_empty() {
@@ -114,10 +123,11 @@ mod tests {
         let remote = "bind = '10.0.0.1'\nallow_plaintext = true\n";
         let service = "[[service]]\nname = 'db'\n";
         for (affected, unaffected, expected) in [
+            ("socket_mode = '0660'", "socket_mode = '0660'\naccess.administer = ['*']", "access.administer"),
             (
-                "socket_mode = '0660'",
-                "socket_mode = '0660'\naccess.administer = ['root']",
-                "access.administer",
+                "access.administer = ['root']",
+                "access = { administer = ['root'], callers = ['*'] }",
+                "shoal monitor",
             ),
             ("join = ['127.0.0.1:1']", "join = ['127.0.0.1:1']\nallow_plaintext = true", "without a key"),
             (

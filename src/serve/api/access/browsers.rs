@@ -8,11 +8,12 @@
 //!   no other site can have: an IP address, `localhost` or a configured name.
 //!
 //! A browser reaches the Unix socket through a tunnel. Other clients of the socket send any host, so there the host is
-//! checked only if a header reveals a browser. A rebound GET has no such header.
+//! checked only if a header reveals a browser. A rebound GET over plain HTTP has neither `Origin` nor `Sec-Fetch-Site`, but it has
+//! `Accept-Language`, which a page can change and cannot remove.
 
 use super::policy::AccessPolicy;
 use super::{AccessDenial, Caller, DenialCause};
-use http::header::{HOST, ORIGIN};
+use http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Uri};
 use std::net::{IpAddr, Ipv6Addr};
@@ -20,10 +21,8 @@ use std::net::{IpAddr, Ipv6Addr};
 /// Denies a request that may come from a page of another site.
 pub(super) fn check(policy: &AccessPolicy, peer: Caller, parts: &Parts) -> Result<(), AccessDenial> {
     let denial = |text| Err(AccessDenial { cause: DenialCause::Host, text });
-    // Node's `fetch` sends `Sec-Fetch-Mode` too, but only browsers send `Sec-Fetch-Site`.
-    let is_browser = || parts.headers.contains_key(ORIGIN) || parts.headers.contains_key("sec-fetch-site");
     let is_tcp = matches!(peer, Caller::Tcp(_));
-    if !is_tcp && !is_browser() {
+    if !is_tcp && !is_from_browser(&parts.headers) {
         return Ok(());
     }
     if let Some(origin) = foreign_origin(parts) {
@@ -39,6 +38,15 @@ pub(super) fn check(policy: &AccessPolicy, peer: Caller, parts: &Parts) -> Resul
             "Permission denied: Host {host:?}: expected an IP address, localhost or a name in http_hosts"
         )),
     }
+}
+
+/// Node's `fetch` sends `Sec-Fetch-Mode` and `Accept-Language` too. It keeps working with a made-up host such as `shoal`, because
+/// a website's name has a dot.
+fn is_from_browser(headers: &HeaderMap) -> bool {
+    let has_domain = || headers.get(HOST).is_some_and(|host| host.as_bytes().contains(&b'.'));
+    headers.contains_key(ORIGIN)
+        || headers.contains_key("sec-fetch-site")
+        || (headers.contains_key(ACCEPT_LANGUAGE) && has_domain())
 }
 
 /// The origin of a change, unless it is the host that the request is for.

@@ -18,6 +18,8 @@ pub(crate) enum Permission<'a> {
     Read,
     /// To list callers and their refused requests. Administrators may too.
     Callers,
+    /// To stream the log, which shows the catalog, and also callers and their refused requests.
+    Log,
     /// To change registrations. The handler then asks for [`Self::Service`], or for [`Self::Administer`] if the change is
     /// about the node.
     Register,
@@ -46,7 +48,7 @@ pub(crate) enum Permission<'a> {
 
 impl Permission<'_> {
     pub(crate) const fn is_read(self) -> bool {
-        matches!(self, Self::Read | Self::Callers | Self::Consul { is_read: true })
+        matches!(self, Self::Read | Self::Callers | Self::Log | Self::Consul { is_read: true })
     }
 }
 
@@ -143,13 +145,23 @@ impl AccessPolicy {
             _ if caller.credential == Credential::Invalid => Err(self.token_denial("")),
             Permission::Connect => Ok(()),
             Permission::Read => require("access.read", rules.read.as_ref(), caller, "to read"),
-            Permission::Callers if self.administers(caller) => Ok(()),
-            Permission::Callers if self.callers.is_some() || caller.token().is_some() => {
-                require("access.callers", self.callers.as_ref(), caller, "to list callers")
-            }
-            Permission::Callers if is_trusted => needs_token("to list callers"),
-            Permission::Callers => {
-                require("access.administer", rules.administer.as_ref(), caller, "to list callers")
+            Permission::Callers | Permission::Log => {
+                let wanted = match permission {
+                    Permission::Log => {
+                        self.check(caller, Permission::Read)?;
+                        "to stream the log, which names callers"
+                    }
+                    _ => "to list callers",
+                };
+                if self.administers(caller) {
+                    Ok(())
+                } else if self.callers.is_some() || caller.token().is_some() {
+                    require("access.callers", self.callers.as_ref(), caller, wanted)
+                } else if is_trusted {
+                    needs_token(wanted)
+                } else {
+                    require("access.administer", rules.administer.as_ref(), caller, wanted)
+                }
             }
             // A handler has nothing to check if the request names something that does not exist.
             Permission::Register if caller.is_restricted() && !self.administers(caller) => {

@@ -127,7 +127,7 @@ pub(crate) static ROUTES: &[ApiRoute] = routes! {
     "/v1/agent/version"                 GET            Read       Nothing  Own       Nothing   Local  |call| agent::version(&call);
     "/v1/agent/host"                    GET            Read       Nothing  Own       Nothing   Local  |call| agent::host(&call);
     "/v1/agent/metrics"                 GET            Read       Nothing  Own       Nothing   Local  |call| metrics::agent(&call);
-    "/v1/agent/monitor"                 GET            Read       Nothing  Own       Nothing   Local  |call| monitor::stream(&call);
+    "/v1/agent/monitor"                 GET            Log        Nothing  Own       Nothing   Local  |call| monitor::stream(&call);
     "/v1/agent/maintenance"             PUT            Steer      Nothing  Own       Nothing   Local  |call| local_writes::node_maintenance(call).await;
     "/v1/agent/join/:id"                PUT            Steer      Nothing  Own       Nothing   Local  |call| agent::join(call).await;
     "/v1/agent/leave"                   PUT            Steer      Nothing  Own       Nothing   Local  |call| agent::leave(call).await;

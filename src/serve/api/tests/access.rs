@@ -312,11 +312,8 @@ async fn catalog_writes_follow_the_same_access_rules() {
     assert_eq!(status(&world, STRANGER, "PUT", deregister, gone).await, 200, "the entry does not exist");
     assert_eq!(status(&world, DEPLOY, "PUT", "/v1/event/fire/deploy", "").await, 403);
     assert_eq!(status(&world, OPERATOR, "PUT", "/v1/event/fire/deploy", "").await, 200);
-    assert_eq!(
-        status(&world, DEPLOY, "GET", "/v1/agent/monitor?loglevel=nope", "").await,
-        400,
-        "may be read"
-    );
+    assert_eq!(status(&world, DEPLOY, "GET", "/v1/agent/monitor?loglevel=nope", "").await, 403);
+    assert_eq!(status(&world, OPERATOR, "GET", "/v1/agent/monitor?loglevel=nope", "").await, 400);
 }
 
 #[tokio::test]

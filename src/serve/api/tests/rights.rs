@@ -19,7 +19,7 @@ const RULES: &[(&str, &str, &str)] = &[
     (
         "read",
         "",
-        "/ /metrics agent/services agent/checks agent/self agent/members agent/version agent/metrics agent/monitor \
+        "/ /metrics agent/services agent/checks agent/self agent/members agent/version agent/metrics \
          agent/host agent/service/ agent/health/service/id/ agent/health/service/name/ catalog/datacenters catalog/nodes \
          catalog/services catalog/service/ catalog/connect/ catalog/gateway-services/ catalog/node/ catalog/node-services/ \
          health/service/ health/connect/ health/ingress/ health/node/ health/checks/ health/state/ coordinate/nodes \
@@ -28,6 +28,7 @@ const RULES: &[(&str, &str, &str)] = &[
          shoal/resolve/ shoal/routing shoal/services shoal/rtt shoal/links shoal/doctor shoal/holders shoal/migration shoal/protect shoal/drains shoal/openapi.json",
     ),
     ("", "read", "shoal/callers/template"),
+    ("log", "", "agent/monitor"),
     (
         "callers",
         "",
@@ -131,6 +132,9 @@ impl Case {
             Some((_, "origin", "http://other.example")) if method != Method::GET => return false,
             _ => {}
         }
+        if rule == "log" {
+            return self.is_allowed(method, "read", false) && self.is_allowed(method, "callers", false);
+        }
         if rule == "steer" {
             let is_operator =
                 self.way == Way::Socket || (self.tokens, self.token) == (Tokens::Valid, Some("single"));
@@ -224,6 +228,8 @@ fn cases(is_forwardable: bool) -> Vec<Case> {
             ("localhost:8501", "origin", "http://other.example"),
             ("rebound.example", "origin", "http://rebound.example"),
             ("rebound.example", "sec-fetch-site", "same-origin"),
+            ("rebound.example", "accept-language", ""),
+            ("localhost:8501", "accept-language", "en"),
         ] {
             let (browser, tokens) = (Some(browser), Tokens::Valid);
             cases.push(Case {
