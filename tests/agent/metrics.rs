@@ -127,7 +127,7 @@ fn metrics_page_matches_the_table() {
         .map(|m| {
             let labels = m.labels.iter().map(|l| format!("`{l}`")).collect::<Vec<_>>().join(", ");
             let labels = if labels.is_empty() { "-" } else { &labels };
-            format!("| `{}` | {} | {labels} | {} | {} |", m.name, m.kind.as_str(), m.unit, m.help)
+            format!("| `{}` | {} | {labels} | {} |", m.name, m.kind.as_str(), m.help)
         })
         .collect();
     let page = file("docs/metrics.md");

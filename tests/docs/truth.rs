@@ -52,22 +52,22 @@ fn the_page_of_commands_matches_the_help_texts() {
     let (introduction, _) = found.split_once("\n## ").expect("it has sections");
     let common = common_options();
     let entries = common.each_ref().map(|(_, entry)| entry.as_str()).join("\n");
-    let mut page = format!("{introduction}\n## Common options\n\n```text\n{entries}```\n");
+    let mut page = format!(
+        "{introduction}\n## Common options\n\nCommands that talk to an agent accept these options:\n\n```text\n{entries}```\n"
+    );
     let gaps = regex(r"\n\n+([A-Z][\w ]*:\n(\n+|\z))*");
     let after_heading = regex(r"(?m)(?<heading>^[A-Z][\w ]*:\n)\n+  ");
     let option = regex(r"(?m)^ {2,6}(-\w, )?(?<flag>--[\w-]+).*\n(\n? {10}.*\n)*");
+    // The sections of the subcommands follow, and begin with the same lines.
+    let subcommand_list = regex(r"(?m)^Commands:\n(  .*\n)+");
     // The first command that describes an option in these words.
     let mut described: BTreeMap<String, String> = BTreeMap::new();
-    for (command, mut text) in commands() {
+    for (command, text) in commands() {
+        let mut text = subcommand_list.replace(&text, "").into_owned();
         let name = ["shoal".to_owned()].into_iter().chain(command).collect::<Vec<_>>().join(" ");
-        let mut omitted = Vec::new();
-        for (flag, entry) in &common {
-            if text.contains(entry) {
-                text = text.replace(entry, "");
-                omitted.push(format!("`{flag}`"));
-            }
+        for (_, entry) in &common {
+            text = text.replace(entry, "");
         }
-        omitted.retain(|flag| !["`--help`", "`--version`"].contains(&flag.as_str()));
         let mut shared: BTreeMap<String, Vec<String>> = BTreeMap::new();
         let text = option.replace_all(&text, |entry: &regex::Captures<'_>| {
             if ["--help", "--version"].contains(&&entry["flag"]) {
@@ -78,7 +78,10 @@ fn the_page_of_commands_matches_the_help_texts() {
             if *first == name {
                 return entry[0].to_owned();
             }
-            shared.entry(first.clone()).or_default().push(format!("`{}`", &entry["flag"]));
+            // Its description says that it is for the subcommands.
+            if &entry["flag"] != "--sandbox" {
+                shared.entry(first.clone()).or_default().push(format!("`{}`", &entry["flag"]));
+            }
             String::new()
         });
         let text = after_heading.replace_all(&text, "$heading  ");
@@ -90,9 +93,6 @@ fn the_page_of_commands_matches_the_help_texts() {
                 other.replace(' ', "-"),
                 flags.join(", ")
             ));
-        }
-        if !omitted.is_empty() {
-            page.push_str(&format!("\n[Common options](#common-options): {}\n", omitted.join(", ")));
         }
     }
     if std::env::var_os("UPDATE_DOCS").is_some() {

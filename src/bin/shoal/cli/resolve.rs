@@ -28,11 +28,8 @@ const FIRST_RUN_WITHIN: &str = "1s";
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Prints address:port, one per line. Passing instances come before those with a warning,\n\
-    and nearer ones before more distant ones. Instances that are critical or in maintenance are\n\
-    excluded. Standbys, instances in other zones and instances on unresponsive hosts are returned only\n\
-    if too few preferred instances are usable (see docs/preference.md). If an agent fails, lookups by\n\
-    default keep returning its instances for up to ten minutes, provided that their ports accept\n\
-    connections. See docs/reference/checks.md for details.\n\
+    and nearer ones before more distant ones. Only the best healthy instances are printed; see\n\
+    docs/preference.md.\n\
     JSON fields: address, port, node, id, tags, meta, weight, status.\n\
     Exit status 1: the service is unknown or has no usable instance; standard error says which."
 )]

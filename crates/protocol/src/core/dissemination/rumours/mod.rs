@@ -18,7 +18,6 @@
 //! A change goes to a few random members at once, and again after 5, 20, 80 and 320 ms, within a budget that
 //! grows with the logarithm of the cluster's size. Probes and their answers carry more rumours in their spare
 //! room. Bytes per second are capped and queues are bounded; repair delivers what they drop.
-//! `docs/protocol.md` (sections 15 and 16) has the numbers.
 //!
 //! - *Loss*: if probes show that a fifth of all datagrams or more is lost, everything is sent more often, up
 //!   to three times.
