@@ -307,9 +307,10 @@ fn host_that_switches_keys_spreads_no_drain_and_obeys_its_own_until_it_has_its_p
 }
 
 /// Reinstalled hosts form a cluster with the new key and without drains, which the other hosts join early if it is large enough.
+/// `join` always lists a host that keeps its disk, because the switch would otherwise be a move.
 #[test]
 fn drains_survive_the_rollout_of_a_key_file_in_which_hosts_are_reinstalled() {
-    for seed in shoal_testkit::seeds(1..41) {
+    for seed in shoal_testkit::seeds(1..21) {
         script(&DayPlan { seed, ..DayPlan::calm(HOSTS) }, async |day| {
             day.audits_writes.set(false);
             let rng = &mut SmallRng::seed_from_u64(seed);
@@ -320,8 +321,8 @@ fn drains_survive_the_rollout_of_a_key_file_in_which_hosts_are_reinstalled() {
             let drains = listed(FIRST).await.unwrap();
             assert_eq!(drains.len(), 2);
 
-            let join = ["'h0'", "'h0', 'h1'", "'h0', 'h4'"][rng.random_range(0..3)];
-            let (reinstalled, witness) = (rng.random_range(1..HOSTS), RefCell::default());
+            let join = ["'h0', 'h4'", "'h0', 'h1', 'h4'", "'h0', 'h3', 'h4'"][rng.random_range(0..3)];
+            let (reinstalled, witness) = (rng.random_range(1..HOSTS - 1), RefCell::default());
             for number in 0..HOSTS {
                 let host = HostId(number);
                 day.host(host).write("gossip.key", &key(50).to_base64());

@@ -12,7 +12,7 @@
 //!
 //! Such a switch can also happen in the middle of a rollout, if many hosts are new or reinstalled. Those have no remote drains, so
 //! the agent must take the cluster's drains along. It must not take them to another cluster, whose hosts can have the same names.
-//! A move differs from a rollout in that `join` leads to a stranger, and to no member.
+//! In a move, `join` lists only the new cluster. So a switch is part of a rollout if `join` has also led to a live member.
 
 use super::keyring::Keyring;
 use crate::core::Outgoing;
@@ -78,10 +78,8 @@ pub(crate) struct KeySearch {
     /// The number of responders in the round before.
     responded: usize,
     may_switch: bool,
-    /// Whether `join` has led to a responder that the last run did not know.
-    joins_stranger: bool,
-    /// Whether `join` had the address of a live member in the last round.
-    joins_members: bool,
+    /// Whether `join` had the address of a live member in any round.
+    has_joined_members: bool,
     /// Whether any responder's keyring is more than the key file.
     has_met_changed_keys: bool,
     responder: Option<SocketAddr>,
@@ -127,8 +125,7 @@ impl KeySearch {
             responders: BTreeMap::new(),
             responded: 0,
             may_switch: false,
-            joins_stranger: false,
-            joins_members: false,
+            has_joined_members: false,
             has_met_changed_keys: false,
             responder: None,
             outgoing: VecDeque::new(),
@@ -155,7 +152,7 @@ impl KeySearch {
 
     /// Whether the responders are hosts of this cluster that have started with the same key file, but without a saved state.
     pub(crate) const fn is_rollout(&self) -> bool {
-        !self.has_met_changed_keys && (self.joins_members || !self.joins_stranger)
+        self.has_joined_members && !self.has_met_changed_keys
     }
 
     pub(crate) fn add_fellow(&mut self, addr: SocketAddr) {
@@ -166,12 +163,10 @@ impl KeySearch {
         if self.may_switch || (response.has_changed_keys && self.fellows.contains(&from)) {
             self.responder = Some(from);
         }
-        let is_from_join = response.is_from_join || self.join.contains(&from);
-        self.joins_stranger |= is_from_join && !self.fellows.contains(&from);
         self.has_met_changed_keys |= response.has_changed_keys;
         if self.responders.len() < RESPONDERS_MAX {
             let known = self.responders.entry(from).or_default();
-            known.is_from_join |= is_from_join;
+            known.is_from_join |= response.is_from_join || self.join.contains(&from);
             known.has_changed_keys |= response.has_changed_keys;
         }
         if self.responders.len() > self.responded || now < self.decides_from {
@@ -200,7 +195,7 @@ impl KeySearch {
             .any(|response| response.has_changed_keys);
         self.may_switch =
             has_fellow || (now >= self.decides_from && (is_move || responders.len() > round.members));
-        self.joins_members = round.joins_members;
+        self.has_joined_members |= round.joins_members;
         (self.responded, self.join) = (responders.len(), round.join);
         if self.may_switch {
             self.pause = PAUSE_MIN;
