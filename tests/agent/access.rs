@@ -128,13 +128,14 @@ fn reloaded_rules_apply_at_once_and_a_bad_file_changes_nothing() {
     wait_for_log("the configuration was not changed", 2);
     assert_eq!(register(&agent, "web"), 403);
 
-    // Rules that lock their author out can still be reloaded by a signal, as the agent's user.
+    // Rules that lock their author out can still be reloaded by the agent's user, as `systemctl reload` does, or by a signal.
+    let steer = || agent.put("/v1/shoal/stop-waiting", "").status;
     write(format!("[access]\nadminister = [{other_user}]\n"));
     assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
-    assert_eq!((register(&agent, "web"), agent.put("/v1/agent/reload", "").status), (200, 403));
+    assert_eq!((register(&agent, "web"), steer(), agent.put("/v1/agent/reload", "").status), (200, 403, 200));
     write(String::new());
     agent.signal(Signal::SIGHUP);
-    let done = poll(PATIENCE, || (agent.put("/v1/agent/reload", "").status == 200).then_some(()));
+    let done = poll(PATIENCE, || (steer() == 200).then_some(()));
     assert!(done.is_some(), "{}", agent.log());
     wait_for_log("changed the access rules of the API rules=true token=false http_hosts=false", 3);
 }

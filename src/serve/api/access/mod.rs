@@ -274,7 +274,7 @@ impl Access {
             caller.credential = Credential::ForConsul;
         }
         // A deregistration can name the check that stands for the node's maintenance.
-        let may_steer = permission == Permission::Steer
+        let may_steer = matches!(permission, Permission::Steer | Permission::Reload)
             || (permission == Permission::Register && parts.uri.path().contains("/deregister"));
         caller.is_operator = may_steer && policy.is_operator(peer, parts);
         let mut verdict =

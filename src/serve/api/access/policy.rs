@@ -34,6 +34,9 @@ pub(crate) enum Permission<'a> {
     /// To stop the agent, change its membership or configuration, or drain its node. Like [`Self::Administer`], but without
     /// a rule it is only for an [operator](Requester::is_operator).
     Steer,
+    /// Like [`Self::Steer`], but no rule excludes the agent's user on the Unix socket. That user can send SIGHUP anyway, and
+    /// systemd runs `ExecReload` as that user.
+    Reload,
     /// Like [`Self::Administer`], on the Unix socket.
     ListKeys,
     /// Like [`Self::ListKeys`], as root or the agent's user.
@@ -185,6 +188,12 @@ impl AccessPolicy {
             Permission::Administer => {
                 require("access.administer", rules.administer.as_ref(), caller, "to administer this agent")
             }
+            Permission::Reload => match caller.peer {
+                Caller::Unix { uid, .. } if Some(uid) == self.owner => Ok(()),
+                Caller::Unix { .. } | Caller::Tcp(_) | Caller::Unknown => {
+                    self.check(caller, Permission::Steer)
+                }
+            },
             Permission::Steer => {
                 self.check(caller, Permission::Administer)?;
                 if rules.administer.is_some() || caller.is_operator {

@@ -120,7 +120,11 @@ async fn run(
     let lookup = lookup.map(Box::new);
     let is_logged = matches!(
         permission,
-        Permission::Administer | Permission::Steer | Permission::ChangeKeys | Permission::Drain
+        Permission::Administer
+            | Permission::Steer
+            | Permission::Reload
+            | Permission::ChangeKeys
+            | Permission::Drain
     );
     let changed = is_logged.then(|| uri.path().to_owned());
     let copies = copied(&headers);

@@ -132,7 +132,7 @@ pub(crate) static ROUTES: &[ApiRoute] = routes! {
     "/v1/agent/join/:id"                PUT            Steer      Nothing  Own       Nothing   Local  |call| agent::join(call).await;
     "/v1/agent/leave"                   PUT            Steer      Nothing  Own       Nothing   Local  |call| agent::leave(call).await;
     "/v1/agent/force-leave/:id"         PUT            Steer      Nothing  Own       Nothing   Local  |call| agent::force_leave(call).await;
-    "/v1/agent/reload"                  PUT            Steer      Nothing  Own       Nothing   Local  |call| agent::reload(call).await;
+    "/v1/agent/reload"                  PUT            Reload     Nothing  Own       Nothing   Local  |call| agent::reload(call).await;
     "/v1/coordinate/update"             PUT            Administer Nothing  Own       Nothing   Local  |_| coordinate::update();
     "/v1/event/fire/:id"                PUT_POST       Administer Nothing  Own       Nothing   Local  |call| event::fire(call).await;
     "/v1/event/list"                    GET            Read       Nothing  Own       Nothing   Local  |call| event::list(&call).await;
