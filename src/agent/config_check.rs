@@ -79,7 +79,9 @@ fn check_files(args: &AgentArgs, out: &mut dyn Write, err: &mut dyn Write) -> Op
     let left_out = tried.iter().flat_map(|(_, left_out)| left_out.iter().cloned());
     let warnings = warnings.into_iter().map(ToString::to_string).chain(left_out);
     let warnings = warnings.chain(super::forecast::missing_templates(&config));
-    let warnings = warnings.chain(upgrade_notes::old_templates(&config)).chain(upgrade_warnings(&config));
+    let templates = config.templates().iter().flat_map(|plan| &plan.files);
+    let old_templates = templates.filter_map(|file| upgrade_notes::old_template(&file.template));
+    let warnings = warnings.chain(old_templates).chain(upgrade_warnings(&config));
     for warning in warnings.chain(config.unusable_join_programs()).chain(config.lack_of_files()) {
         write_warning(err, &warning);
     }

@@ -52,3 +52,4 @@ pub use logging::LogControl;
 #[doc(hidden)]
 pub use run::run;
 pub use shell::{Running, Shell, Wiring};
+pub use upgrade_notes::old_template;

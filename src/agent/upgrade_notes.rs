@@ -6,6 +6,7 @@
 use super::config::AgentConfig;
 use crate::model::{ALL_INSTANCES_KEY, PRIORITY_KEY, ServiceRecord, is_loopback};
 use crate::serve::api::access::Allowed;
+use std::path::Path;
 
 /// The versions from which these notes apply.
 const PREVIOUS_VERSIONS: &str = "0.6.";
@@ -46,7 +47,7 @@ pub(super) fn changes(config: &AgentConfig) -> Vec<String> {
     if config.access().policy().rules.administer.is_none() && (has_other_users || has_listener) {
         notes.push(
             "only root and the agent's user can reload or stop the agent, or drain its node; list other accounts that do \
-             so in access.administer, together with root"
+             so in access.administer, together with root and the agent's user"
                 .to_owned(),
         );
     }
@@ -91,18 +92,20 @@ fn change_of_service(service: &ServiceRecord, config: &AgentConfig) -> Option<St
     None
 }
 
-/// Copies of the previous release's templates are harmful with any version.
-pub(super) fn old_templates(config: &AgentConfig) -> impl Iterator<Item = String> {
-    config.templates().iter().flat_map(|plan| &plan.files).filter_map(|file| {
-        let (_, text) = crate::node::files::read_input(&file.template, 1 << 20).ok()?;
-        if !OLD_TEMPLATE_MARKS.iter().any(|mark| text.contains(mark)) {
-            return None;
-        }
-        Some(format!(
-            "template {} is from 0.6.0, and can run one request ten times; replace it once this agent is upgraded",
-            file.template.display()
-        ))
-    })
+/// A warning if `path` is a copy of one of the previous release's templates, which are harmful with any version.
+pub fn old_template(path: &Path) -> Option<String> {
+    // Reading a pipe would take the template away from the renderer.
+    if !path.is_file() {
+        return None;
+    }
+    let (_, text) = crate::node::files::read_input(path, 1 << 20).ok()?;
+    if !OLD_TEMPLATE_MARKS.iter().any(|mark| text.contains(mark)) {
+        return None;
+    }
+    Some(format!(
+        "template {} is from 0.6.0, and can repeat a request many times or send it to a standby; replace it as the changelog says",
+        path.display()
+    ))
 }
 
 #[cfg(test)]
@@ -149,12 +152,13 @@ mod tests {
     }
 
     #[test]
-    fn shipped_templates_are_not_mistaken_for_old_ones() {
+    fn old_template_is_recognised_and_the_shipped_ones_are_not() {
+        let old = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&old, "backend web\n    timeout connect 700ms\n").unwrap();
+        assert!(old_template(old.path()).unwrap().contains("is from 0.6.0"));
         for name in ["nginx-upstreams.conf.j2", "haproxy-backends.cfg.j2", "haproxy.cfg.j2"] {
-            let text =
-                std::fs::read_to_string(format!("{}/docs/examples/{name}", env!("CARGO_MANIFEST_DIR")))
-                    .unwrap();
-            assert!(!OLD_TEMPLATE_MARKS.iter().any(|mark| text.contains(mark)), "{name}");
+            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/examples").join(name);
+            assert!(path.is_file() && old_template(&path).is_none(), "{name}");
         }
     }
 }
