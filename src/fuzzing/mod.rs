@@ -47,6 +47,7 @@ pub fn datagram(data: &[u8]) {
 pub fn frame(data: &[u8]) {
     if let Some((kind, body)) = data.split_first() {
         wire::fuzzing::frame(*kind, body);
+        assert_eq!(wire::dismissals::time_of(&wire::dismissals::with(body, "Web", 7), "web"), Some(7));
     }
 }
 
@@ -93,10 +94,13 @@ pub fn dns(data: &[u8]) {
 }
 
 /// A service file, after a byte that selects TOML or JSON. An agent accepts its definitions or refuses them.
-/// Accepted ones are unchanged after a restart.
+/// Accepted ones are unchanged after a restart. The text is also tried as a duration, which must survive being printed.
 pub fn service_file(data: &[u8]) {
     let Some((kind, text)) = data.split_first() else { return };
     let Ok(text) = std::str::from_utf8(text) else { return };
+    if let Some(duration) = shoal_types::parse_duration(text) {
+        assert_eq!(shoal_types::parse_duration(&shoal_types::format_duration(duration)), Some(duration));
+    }
     let Some(command) = shell::fuzzing::definitions(kind % 2 == 0, text) else { return };
     let mut agent = one_agent("fuzz", 1);
     if agent.apply(&command, Instant::START).is_ok() {
@@ -104,12 +108,14 @@ pub fn service_file(data: &[u8]) {
     }
 }
 
-/// A trusted network, or an address in the kernel's table of listeners. An accepted network admits its own address, and is
+/// A trusted network, the kernel's list of listeners, or a server's greeting. An accepted network admits its own address, and is
 /// unchanged after it was written to a configuration file.
 pub fn network(data: &[u8]) {
-    let Ok(text) = std::str::from_utf8(data) else { return };
-    network::trusted(text);
-    os::listeners::parse_address(text);
+    os::listeners::fuzz_lists(data);
+    crate::host::edge::mysql::recognise(addr(1), data);
+    if let Ok(text) = std::str::from_utf8(data) {
+        network::trusted(text);
+    }
 }
 
 fn addr(n: u16) -> SocketAddr {

@@ -389,7 +389,10 @@ pub(super) fn bare_definition(path: &Path, keys: &[String]) -> Option<Remark> {
 pub(in crate::agent) fn definitions_in(toml: bool, text: &str) -> Option<Arc<FileDefinitions>> {
     let mut raw = RawConfig::default();
     if toml {
-        raw.add_text(Path::new("fuzz.toml"), text).ok()?;
+        // No valid file has a NUL, so that separates files, whose tables are then merged.
+        for file in text.split('\0') {
+            raw.add_text(Path::new("fuzz.toml"), file).ok()?;
+        }
     } else {
         // The text may also be JSON.
         raw.add_definitions(in_document(Path::new("fuzz.hcl"), text, Language::Hcl, false).ok()?.0);

@@ -8,7 +8,7 @@ pub(crate) mod disk;
 pub mod guest;
 #[cfg(feature = "agent")]
 pub(crate) mod lanes;
-mod mysql;
+pub(crate) mod mysql;
 pub(crate) mod task;
 pub(crate) mod turns;
 

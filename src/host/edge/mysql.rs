@@ -35,7 +35,7 @@ pub(super) fn is_known(address: SocketAddr) -> bool {
 }
 
 /// Remembers and returns whether the first `bytes` from a server are such a greeting.
-pub(super) fn recognise(address: SocketAddr, bytes: &[u8]) -> bool {
+pub(crate) fn recognise(address: SocketAddr, bytes: &[u8]) -> bool {
     let is_greeting = matches!(bytes, [length, 0, 0, 0, PROTOCOL_VERSION, b'1'..=b'9', ..]
         if usize::from(*length) + HEADER_BYTES == bytes.len());
     let mut servers = servers();

@@ -128,7 +128,7 @@ fn parse_table(table: impl BufRead) -> Option<Vec<ListeningSocket>> {
 }
 
 /// The kernel prints an address as 32-bit words in the host's byte order.
-pub(crate) fn parse_address(text: &str) -> Option<SocketAddr> {
+pub(super) fn parse_address(text: &str) -> Option<SocketAddr> {
     let (ip, port) = text.split_once(':')?;
     let mut bytes = Vec::new();
     for start in (0..ip.len()).step_by(8) {
@@ -139,6 +139,14 @@ pub(crate) fn parse_address(text: &str) -> Option<SocketAddr> {
         Err(bytes) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?),
     };
     Some(SocketAddr::new(ip.to_canonical(), u16::from_str_radix(port, 16).ok()?))
+}
+
+/// Reads `data` in both forms in which the kernel lists listeners; see [`crate::fuzzing`].
+#[cfg(feature = "agent")]
+pub(crate) fn fuzz_lists(data: &[u8]) {
+    drop(super::sock_diag::parse_listener(data));
+    parse_table(data);
+    parse_address(&String::from_utf8_lossy(data));
 }
 
 #[cfg(all(test, target_os = "linux"))]

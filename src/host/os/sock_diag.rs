@@ -137,7 +137,7 @@ fn field<const BYTES: usize>(message: &[u8], at: usize) -> io::Result<[u8; BYTES
     Ok(*message.get(at..).and_then(<[u8]>::first_chunk).ok_or(io::ErrorKind::InvalidData)?)
 }
 
-fn parse_listener(message: &[u8]) -> io::Result<ListeningSocket> {
+pub(super) fn parse_listener(message: &[u8]) -> io::Result<ListeningSocket> {
     let ip = if field(message, FAMILY_AT)? == [nix::libc::AF_INET as u8] {
         IpAddr::from(field::<4>(message, ADDRESS_AT)?)
     } else {

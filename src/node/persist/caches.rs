@@ -247,6 +247,10 @@ pub(crate) fn fuzz_caches(payload: &[u8]) {
     survives::<ServiceShortfalls>(&file);
     survives::<PortsIgnoringEof>(&file);
     survives::<WatchedListeners>(&file);
+    if let Ok(history) = format::decode::<crate::core::KeyHistory>(&file) {
+        let saved = format::encode(&history).expect("a key history can be written");
+        assert_eq!(format::decode(&saved).ok(), Some(history));
+    }
 }
 
 async fn save_changes<T: CachedRows>(dir: PathBuf, cluster: String, mut latest: watch::Receiver<T>) {

@@ -132,3 +132,34 @@ impl ExploredApplication {
         (0..host).find(is_alike).filter(|_| !self.is_entrance(host)).unwrap_or(host)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    const FILE: &str = "probe = { url = 'http://web:80/', method = 'get', on = 'b' }\nenv = { A = '1' }\n\
+        [[hosts]]\nnames = ['web']\nrun = ['x']\n[[hosts]]\nnames = ['a:east', 'b']\naccept = 'down'\n";
+
+    proptest! {
+        #![proptest_config(shoal_testkit::cases(256))]
+
+        #[test]
+        fn edited_file_is_refused_or_names_only_its_own_hosts(
+            edits in prop::collection::vec((0..FILE.len(), 0..6_usize, "[abw3:,'\\[\\]/ =\n]{0,4}"), 0..4),
+        ) {
+            let mut text = FILE.to_owned();
+            for (at, length, new) in &edits {
+                text.replace_range(text.len().min(*at)..text.len().min(at + length), new);
+            }
+            let parsed = ExploredApplication::parse(&text, Path::new("/"));
+            prop_assert!(parsed.is_ok() || !edits.is_empty());
+            if let Ok(application) = parsed {
+                prop_assert!(application.probe_host < application.hosts.len());
+                for host in 0..application.hosts.len() {
+                    prop_assert_eq!(application.accepted(application.kind(host)), application.accepted(host));
+                }
+            }
+        }
+    }
+}
