@@ -39,7 +39,7 @@ def test_discovery_table_lists_the_tools_of_the_scenarios():
 
 def test_registration_table_has_the_tested_versions():
     ansible = versions("tests/system/tools/requirements.txt", r"ansible==(\S+)")
-    nomad = versions("tests/system/nomad/test_page.py", r'release = "(\S+)" .* else "(\S+)"')
+    nomad = versions("tests/system/nomad/test_page.py", r'params=\["(\S+)", "(\S+)"\]')
     clients = re.findall(r"([\w-]*consul2?)==([\d.]+)", (ROOT / ".ci/clients/http").read_text())
 
     assert {name: how for name, how, *_ in rows("Tools that register")} == {

@@ -5,6 +5,7 @@ import json
 import signal
 import socket
 import threading
+from functools import partial
 
 import pytest
 
@@ -54,18 +55,18 @@ def pages(agent, name):
     return health(agent, name) in ("unavailable", "vanished") and not is_planned
 
 
-def test_server_that_opts_out_gets_only_the_connection_of_its_check(sandbox):
+def test_server_that_opts_out_gets_no_connection_even_from_its_tcp_check(sandbox):
     agent, _ = cluster(sandbox, "", "")
     opt_outs = [{"PortCheck": "handshake"}, {"OnAgentFailure": "critical"}, {"SingleWriter": True}]
     listeners = []
     for port, fields in enumerate(opt_outs, 9000):
         listeners.append(sandbox.cleanup.enter_context(socket.create_server((agent.address, port))))
         register(agent, f"s{port}", port, Check={"TCP": f"{agent.address}:{port}", "Interval": "8760h"}, **fields)
-        poll("the check connects", lambda: accepted_connections(listeners[-1]))
+        poll("the check passes", partial(returned, agent, f"s{port}"))
 
     assert "listens_on_loopback" not in agent.machine.attempt("shoal", "doctor").stdout
 
-    hold("nothing else connects", lambda: not any(map(accepted_connections, listeners)), EOF_TESTED_WITHIN_S)
+    hold("nothing connects", lambda: not any(map(accepted_connections, listeners)), EOF_TESTED_WITHIN_S)
 
 
 def test_doctor_finds_a_server_on_loopback_without_connecting(sandbox):

@@ -28,6 +28,12 @@ const request = new XMLHttpRequest();
 request.open("PUT", "/v1/agent/service/register", false);
 request.send('{"Name": "web"}');
 document.write("status " + request.status);
+for (const headers of [{}, { "Accept-Language": "", "Sec-Fetch-Mode": "cors" }]) {
+  request.open("GET", "/v1/catalog/nodes", false);
+  for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
+  request.send();
+  document.write(" " + request.status);
+}
 </script>"""
 TUNNEL = """
 user root; daemon off; pid nginx.pid; events {{}}
@@ -201,7 +207,7 @@ def test_browser_needs_a_permitted_hostname_on_the_socket(sandbox, hostname, sta
     tunnel.wait_until("the tunnel listens", sandbox.api(8500).responds)
     flags = ["--headless", "--disable-gpu", "--disable-background-networking", "--user-data-dir=profile"]
     flags += ["--host-resolver-rules=MAP rebound.test 127.0.0.1"] + ["--no-sandbox"] * (os.geteuid() == 0)
-    assert f"status {status}" in sandbox.run("chromium", *flags, "--dump-dom", f"http://{hostname}:8500/")
+    assert f"status {status} {status} {status}" in sandbox.run("chromium", *flags, "--dump-dom", f"http://{hostname}:8500/")
 
 
 def test_lowest_priority_is_healthy_and_a_primary_that_left_counts_after_a_restart(sandbox):

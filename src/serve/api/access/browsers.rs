@@ -40,13 +40,13 @@ pub(super) fn check(policy: &AccessPolicy, peer: Caller, parts: &Parts) -> Resul
     }
 }
 
-/// Node's `fetch` sends `Sec-Fetch-Mode` and `Accept-Language` too. It keeps working with a made-up host such as `shoal`, because
-/// a website's name has a dot.
+/// Node's `fetch` sends `Accept-Language` too, but with `Sec-Fetch-Mode`, which a browser never sends without `Sec-Fetch-Site`
+/// and which a page cannot add. Other clients keep working with a made-up host such as `shoal`, because a website's name has a dot.
 fn is_from_browser(headers: &HeaderMap) -> bool {
     let has_domain = || headers.get(HOST).is_some_and(|host| host.as_bytes().contains(&b'.'));
     headers.contains_key(ORIGIN)
         || headers.contains_key("sec-fetch-site")
-        || (headers.contains_key(ACCEPT_LANGUAGE) && has_domain())
+        || (headers.contains_key(ACCEPT_LANGUAGE) && !headers.contains_key("sec-fetch-mode") && has_domain())
 }
 
 /// The origin of a change, unless it is the host that the request is for.
