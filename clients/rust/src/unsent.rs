@@ -3,7 +3,7 @@
 //! An error does not say which connection has failed: after a redirect, reqwest reports the target's refusal under the
 //! instance's URL. So a refusal counts only with two more pieces of evidence. The request has waited for the network just
 //! once, whereas a response and a second connection take two waits. And the instance refuses a connection of our own too,
-//! which covers requests that run in another task or thread, where their waits cannot be seen.
+//! which covers waits that cannot be seen: those of another task or thread, and those that end while this thread is preempted.
 
 use super::{Endpoint, TryAnother};
 use std::error::Error as StdError;
@@ -73,7 +73,13 @@ impl RequestTrace {
             match evidence {
                 ErrorEvidence::None => false,
                 ErrorEvidence::CallersWord => true,
-                ErrorEvidence::WrappedNetworkError => self.had_no_response(endpoint).await.is_some(),
+                // The error may be a connect timeout, so silence confirms it too.
+                ErrorEvidence::WrappedNetworkError => match self.had_no_response(endpoint).await {
+                    Some(addresses) => {
+                        !matches!(timeout(limit / 2, TcpStream::connect(&*addresses)).await, Ok(Ok(_)))
+                    }
+                    None => false,
+                },
                 ErrorEvidence::Refusal if self.elapsed > CONNECT_FAILURE_MAX => false,
                 ErrorEvidence::Refusal => match self.had_no_response(endpoint).await {
                     Some(addresses) => {
