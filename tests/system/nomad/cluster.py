@@ -82,6 +82,7 @@ class Cluster:
     def wait_for_discovery(self) -> None:
         """Waits until servers and clients have found each other, and pass their own checks."""
         count = len(self.hosts)
+        wait("the agent has the catalog", lambda: self.first.api(SHOAL_PORT).get("/v1/shoal/status")["ready"])
         wait("the servers' HTTP, RPC and Serf ports pass", lambda: len(self.first.instances("nomad")) == 3 * count)
         wait("the clients pass", lambda: len(self.first.instances("nomad-client")) == count)
         wait("the clients are ready", lambda: [n["Status"] for n in self.first.nomad("nodes")] == ["ready"] * count)
