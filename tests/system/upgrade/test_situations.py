@@ -207,7 +207,8 @@ def test_browser_needs_a_permitted_hostname_on_the_socket(sandbox, hostname, sta
     tunnel.wait_until("the tunnel listens", sandbox.api(8500).responds)
     flags = ["--headless", "--disable-gpu", "--disable-background-networking", "--user-data-dir=profile"]
     flags += ["--host-resolver-rules=MAP rebound.test 127.0.0.1"] + ["--no-sandbox"] * (os.geteuid() == 0)
-    assert f"status {status} {status} {status}" in sandbox.run("chromium", *flags, "--dump-dom", f"http://{hostname}:8500/")
+    page = sandbox.run("chromium", *flags, "--dump-dom", f"http://{hostname}:8500/")
+    assert f"status {status} {status} {status}" in page
 
 
 def test_lowest_priority_is_healthy_and_a_primary_that_left_counts_after_a_restart(sandbox):
