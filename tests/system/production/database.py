@@ -21,6 +21,7 @@ from .datacenter import Datacenter, Server, poll_slowly
 GUIDE = Page.read("docs/primary.md")
 PRODUCTION = Page.read("docs/production.md")
 WRITER_UNIT = """[Service]
+Type=exec
 ExecStart=/usr/bin/python3 /root/writer.py
 StandardOutput=append:/root/writes
 StandardError=append:/root/errors
