@@ -11,9 +11,8 @@
 //! So it is more than the agents take, and less than a host takes, which pays for system calls as well. It
 //! shows how the cost grows. Traffic is exact.
 //!
-//! `cargo bench -p benches --bench growth` prints tables. With `-- DIR` it also writes charts to that directory
-//! (`docs/performance.md` shows them). `MEMBERS=10,100,1000` makes a quick run: 10,000 members take more than a
-//! minute and several gigabytes.
+//! `cargo bench -p benches --bench growth` prints tables. With `-- DIR` it also writes charts to that directory.
+//! `MEMBERS=10,100,1000` makes a quick run: 10,000 members take more than a minute and several gigabytes.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a bench prints")]
 #![allow(clippy::disallowed_methods, reason = "a bench reads clocks")]

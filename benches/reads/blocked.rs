@@ -58,7 +58,7 @@ pub(crate) async fn blocked_queries(pid: u32, socket: PathBuf, blocked: usize) {
     for n in 0..blocked {
         tokio::spawn(wait_for(socket.clone(), n % SERVICES, Arc::clone(&ready), answered.clone()));
         // Connections are opened gradually, as tools do in the life of an agent. Otherwise the memory would
-        // be that of ten thousand busy connections and not of waiting ones.
+        // be that of thousands of busy connections and not of waiting ones.
         if n % 20 == 0 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

@@ -3,7 +3,7 @@
 //! - *one reader*: the time of `GET /v1/health/service/web?passing` with ten instances, on one persistent
 //!   connection.
 //! - *sixteen readers*: the number of these answers in a second, on sixteen connections.
-//! - *blocked queries*: ten thousand blocking queries for a thousand services. Measured are the resident
+//! - *blocked queries*: 9,000 blocking queries for a thousand services. Measured are the resident
 //!   memory of each, the time from a change of one service until those who wait for it have their answers,
 //!   and whether any others were woken.
 //! - *watchers*: 300 blocking queries for one service with a thousand instances. Measured are the agent's
@@ -84,7 +84,8 @@ fn main() {
         Err(_) => {}
     }
     let seconds = number("SECONDS", 5);
-    let blocked = number("BLOCKED", 10_000);
+    // Below the 10,000 connections at which the agent starts to evict some.
+    let blocked = number("BLOCKED", 9_000);
     let dir = tempfile::tempdir().expect("a directory");
     let (dns_at, http_at) = (client::free_udp_addr(), client::free_udp_addr());
     let flags = ["--dns", &dns_at.to_string(), "--http", &http_at.to_string()];
