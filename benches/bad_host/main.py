@@ -236,7 +236,7 @@ def main() -> None:
     if options.runs < 1 or options.calm_requests < 1 or options.seconds <= FAULT_AFTER_S:
         parser.error(f"expected at least one run, one request, and more than {FAULT_AFTER_S} seconds")
     rust_caller = options.rust_caller.resolve()
-    programs.debian("haproxy", "nginx:nginx-light", "socat", "node:nodejs", "go:golang-go")
+    programs.debian("haproxy", "nginx:nginx-light", "socat", "go:golang-go")
     with Sandbox(options.shoal) as sandbox:
         benchmark = Benchmark(sandbox, rust_caller)
         if options.only != "calm":

@@ -120,7 +120,7 @@ def main() -> None:
     parser.add_argument("--version", nargs=2, type=Path, action="append", required=True, metavar=("BINARY", "CHECKOUT"))
     versions = [[path.resolve() for path in version] for version in parser.parse_args().version]
     isolate()
-    programs.debian("node:nodejs", "go:golang-go")
+    programs.debian("go:golang-go")
     rows: dict[str, dict[int, list[str]]] = {}
     for size in SIZES:
         for shoal, checkout in versions:

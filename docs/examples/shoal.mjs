@@ -1,5 +1,6 @@
 // Registers a service with this host's Shoal agent, and calls other services so that one bad host costs no request.
-// Copy this file into your project. It needs no packages. Shoal's docs/any-language.md has examples and the rule.
+// Copy this file into your project. It needs Node.js 26 and no packages.
+// Shoal's docs/any-language.md has examples and the rule.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { spawnSync } from "node:child_process";
 import { subscribe } from "node:diagnostics_channel";

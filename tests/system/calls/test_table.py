@@ -20,7 +20,7 @@ from .servers import RESPONSES, SILENT_HOST, UNSENT, CountingServer
 pytestmark = pytest.mark.release
 
 HERE = Path(__file__).parent
-NODE_PACKAGES = ["axios@1.23.0", "got@14", "node-fetch@3.3.2", "pg@8.23.1", "undici@6"]
+NODE_PACKAGES = ["axios@1.23.0", "got@16.4.0", "node-fetch@3.3.2", "pg@8.23.1", "undici@8.14.1"]
 BROKEN = ["closes", "resets", "exits"]
 FAILURES = {
     "http": [*UNSENT, *(kind for kind in RESPONSES if "Postgres" not in kind)],
@@ -87,7 +87,7 @@ def agent(module_sandbox):
 @pytest.fixture(scope="module")
 def commands(module_sandbox):
     """The command line of each client's caller."""
-    programs.debian("node:nodejs", "npm", "go:golang-go")
+    programs.debian("go:golang-go")
     packages, work = ROOT / "target/tools/node-callers", module_sandbox.home
     programs.outside("npm", "install", "--prefix", packages, "--prefer-offline", "--ignore-scripts", *NODE_PACKAGES)
     (work / "node_modules").symlink_to(packages / "node_modules")

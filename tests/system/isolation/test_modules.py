@@ -90,7 +90,6 @@ def language(request):
 @pytest.fixture
 def start(language, go_caller, user, cluster):
     """Starts a caller on host a."""
-    programs.debian("node:nodejs")
     shutil.copy(ROOT / "docs/examples/shoal.mjs", user.home)
     shutil.copy(HERE / "caller.mjs", user.home)
     (user.home / "caller").write_bytes(go_caller)

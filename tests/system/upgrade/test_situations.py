@@ -192,7 +192,6 @@ def test_only_a_crash_under_heartbeat_leaves_a_vanished_service(sandbox):
 
 
 def test_node_may_use_any_hostname_on_the_socket(sandbox):
-    programs.debian("node:nodejs")
     cluster(sandbox, "")
     assert sandbox.run("node", "--input-type=module", stdin=NODE_PROGRAM).split() == ["200", "200"]
 
