@@ -16,9 +16,7 @@ pub(super) struct MessageAllowance(VecDeque<Instant>);
 
 impl MessageAllowance {
     pub(super) fn check(&mut self, now: Instant) -> Result<(), UserEventError> {
-        while self.0.front().is_some_and(|sent| now.duration_since(*sent) > WINDOW) {
-            self.0.pop_front();
-        }
+        while self.0.pop_front_if(|sent| now.duration_since(*sent) > WINDOW).is_some() {}
         let known = USER_EVENTS_PER_MINUTE_MAX;
         if self.0.len() < known { Ok(()) } else { Err(UserEventError::TooMany { known }) }
     }

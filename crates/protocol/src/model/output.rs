@@ -49,10 +49,7 @@ pub fn shorten_output(output: &str, bytes_max: usize) -> String {
     if output.len() <= bytes_max {
         return output.to_owned();
     }
-    let mut begin = bytes_max / 4;
-    while !output.is_char_boundary(begin) {
-        begin -= 1;
-    }
+    let begin = output.floor_char_boundary(bytes_max / 4);
     let end = end_of(output, bytes_max - begin);
     let has_note = output.ends_with(" bytes)") && end.contains("(captured ");
     let size = if has_note { String::new() } else { format!(" ({} bytes)", output.len()) };
@@ -61,11 +58,7 @@ pub fn shorten_output(output: &str, bytes_max: usize) -> String {
 
 /// Returns at most the last `bytes_max` bytes of a text, from a character boundary on.
 fn end_of(text: &str, bytes_max: usize) -> &str {
-    let mut begin = text.len().saturating_sub(bytes_max);
-    while !text.is_char_boundary(begin) {
-        begin += 1;
-    }
-    &text[begin..]
+    &text[text.ceil_char_boundary(text.len().saturating_sub(bytes_max))..]
 }
 
 #[cfg(test)]

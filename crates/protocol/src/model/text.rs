@@ -90,8 +90,7 @@ fn without_middle(text: &str, max: usize, head: usize, tail: usize) -> Cow<'_, s
     if text.len() <= max {
         return Cow::Borrowed(text);
     }
-    let head = (0..=head).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0);
-    let tail = (text.len() - tail..text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
+    let (head, tail) = (text.floor_char_boundary(head), text.ceil_char_boundary(text.len() - tail));
     Cow::Owned(format!("{}[{} bytes omitted]{}", &text[..head], tail - head, &text[tail..]))
 }
 

@@ -77,8 +77,7 @@ impl ServiceLookup<'_> {
 }
 
 fn cut(text: &str, bytes_max: usize) -> &str {
-    let end = (0..=bytes_max.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
-    &text[..end.unwrap_or(0)]
+    &text[..text.floor_char_boundary(bytes_max)]
 }
 
 fn millis(time: Duration) -> Millis {

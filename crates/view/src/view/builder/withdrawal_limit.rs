@@ -94,11 +94,9 @@ impl WithdrawalLimit {
     /// Sets the time. Returns the nodes of the instances that are not held any more.
     pub(super) fn expire(&mut self, now_ms: u64) -> Vec<Folded> {
         self.now_ms = now_ms;
-        self.withdrawn.values_mut().for_each(|all| {
-            while all.front().is_some_and(|it| it.at_ms + WINDOW_MS <= now_ms) {
-                all.pop_front();
-            }
-        });
+        self.withdrawn
+            .values_mut()
+            .for_each(|all| while all.pop_front_if(|it| it.at_ms + WINDOW_MS <= now_ms).is_some() {});
         self.withdrawn.retain(|_, all| !all.is_empty());
         let mut nodes: Vec<Folded> = Vec::new();
         if self.last_resorts.values().all(|until| *until > now_ms) {

@@ -83,7 +83,7 @@ fn state(container: &Container, is_stopping: bool) -> ReportedState {
     let health = &container.state.health;
     let output = health.log.last().map_or("", |run| run.output.trim());
     let from = output.len().saturating_sub(OUTPUT_BYTES_MAX);
-    let output = &output[(from..=output.len()).find(|at| output.is_char_boundary(*at)).unwrap_or(0)..];
+    let output = &output[output.ceil_char_boundary(from)..];
     let with_output = |text: &str| match output {
         "" => text.to_owned(),
         output => format!("{text}: {output}"),
