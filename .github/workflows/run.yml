@@ -1,4 +1,4 @@
-# Runs one command as the CI steps expect it: as root on Debian, with namespaces, Rust, micromamba and the whole history.
+# Runs one command as the CI steps expect it: as root on Debian, with namespaces, Rust, Node.js, micromamba and all commits.
 name: run
 
 on:
@@ -15,13 +15,16 @@ jobs:
   run:
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
@@ -39,6 +42,7 @@ jobs:
           path: target/releases/*/shoal
           key: releases-${{ hashFiles('.ci/release') }}-${{ inputs.command }}
       - run: git config --global --add safe.directory '*' && rustup component add clippy rustfmt
+      - run: rustup target add aarch64-unknown-linux-gnu aarch64-apple-darwin
       - run: ${{ inputs.command }}
       - if: inputs.upload
         uses: actions/upload-artifact@v7

@@ -23,8 +23,11 @@ pub(crate) struct EventFilter {
 
 impl EventFilter {
     fn mask(&self) -> NameMask {
-        let of_service = self.service.iter().fold(NameMask::default(), |mask, name| mask.with_service(name));
-        self.node.iter().fold(of_service, |mask, name| mask.with_node(name))
+        let mut mask = NameMask::default();
+        if let Some(name) = &self.service {
+            mask = mask.with_service(name);
+        }
+        self.node.as_ref().map_or(mask, |name| mask.with_node(name))
     }
 
     fn matches(&self, event: &HistoryEvent) -> bool {

@@ -7,7 +7,7 @@ mod zone;
 
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
-use jiff::{SignedDuration, Span, Timestamp, ToSpan as _, Zoned};
+use jiff::{SignedDuration, Span, Timestamp, ToSpan as _, ZonedDateTime};
 
 pub(crate) const WHEN_WANT: &str =
     "a duration such as 2h, a time such as 02:50, 'yesterday 23:00' or '2026-12-24 02:50 UTC', or a date";
@@ -70,16 +70,16 @@ fn instant(time: DateTime, zone: &TimeZone) -> Result<Timestamp, String> {
     Ok(found.compatible().unwrap_or(if time.year() > 0 { Timestamp::MAX } else { Timestamp::MIN }))
 }
 
-fn zone_of(offset: Option<Offset>, now: &Zoned) -> TimeZone {
+fn zone_of(offset: Option<Offset>, now: &ZonedDateTime) -> TimeZone {
     offset.map_or_else(|| now.time_zone().clone(), TimeZone::fixed)
 }
 
 fn start_of_day(day: Date, zone: TimeZone) -> Timestamp {
-    day.to_zoned(zone).map_or(Timestamp::MAX, |start| start.timestamp())
+    day.to_zoned_datetime(zone).map_or(Timestamp::MAX, |start| start.timestamp())
 }
 
 impl When {
-    fn parse(text: &str, now: &Zoned) -> Result<Self, String> {
+    fn parse(text: &str, now: &ZonedDateTime) -> Result<Self, String> {
         if text.eq_ignore_ascii_case("now") {
             return Ok(Self::Ago(Span::new()));
         }
@@ -109,7 +109,7 @@ impl When {
 
     /// The time in Unix milliseconds. A time of day is the latest one that has passed, and a day is its start. Fails if
     /// that time of day is ambiguous.
-    pub fn start(self, now: &Zoned) -> Result<u64, String> {
+    pub fn start(self, now: &ZonedDateTime) -> Result<u64, String> {
         Ok(unix_ms(match self {
             Self::Ago(span) => now.checked_sub(span).map_or(Timestamp::MIN, |time| time.timestamp()),
             Self::TimeOfDay(time, offset) => {
@@ -124,12 +124,12 @@ impl When {
     }
 
     /// [`Self::start`] of a time that has passed that check already.
-    pub(crate) fn start_ms(self, now: &Zoned) -> u64 {
+    pub(crate) fn start_ms(self, now: &ZonedDateTime) -> u64 {
         self.start(now).unwrap_or(0)
     }
 
     /// The end of a range in Unix milliseconds. A day includes its last moment. A time of day follows the start of the range.
-    pub fn end(self, since: Option<Self>, now: &Zoned) -> Result<u64, String> {
+    pub fn end(self, since: Option<Self>, now: &ZonedDateTime) -> Result<u64, String> {
         match (self, since) {
             (Self::Day(day, offset), _) => {
                 Ok(unix_ms(start_of_day(day.saturating_add(1.day()), zone_of(offset, now))).saturating_sub(1))
@@ -159,29 +159,30 @@ fn timestamp(unix_ms: u64) -> Timestamp {
 }
 
 /// The current time in the zone of this host, or in UTC if that is unknown. Reads files.
-pub fn now() -> Zoned {
-    timestamp(crate::node::clock::unix_millis()).to_zoned(TimeZone::try_system().unwrap_or(TimeZone::UTC))
+pub fn now() -> ZonedDateTime {
+    timestamp(crate::node::clock::unix_millis())
+        .to_zoned_datetime(TimeZone::try_system().unwrap_or(TimeZone::UTC))
 }
 
-pub fn unix_ms_of(time: &Zoned) -> u64 {
+pub fn unix_ms_of(time: &ZonedDateTime) -> u64 {
     unix_ms(time.timestamp())
 }
 
 /// A time in the zone of `now`, in a form that [`When`] reads. It has an offset if it would be ambiguous without.
-pub fn show(unix_ms: u64, now: &Zoned) -> String {
-    let time = timestamp(unix_ms).to_zoned(now.time_zone().clone());
+pub fn show(unix_ms: u64, now: &ZonedDateTime) -> String {
+    let time = timestamp(unix_ms).to_zoned_datetime(now.time_zone().clone());
     let is_ambiguous = now.time_zone().to_ambiguous_timestamp(time.datetime()).is_ambiguous();
     time.strftime(if is_ambiguous { "%F %T%.3f%:z" } else { "%F %T%.3f" }).to_string()
 }
 
 /// Like [`show`], with the name of the zone.
-pub fn show_with_zone(unix_ms: u64, now: &Zoned) -> String {
+pub fn show_with_zone(unix_ms: u64, now: &ZonedDateTime) -> String {
     format!("{} {}", show(unix_ms, now), zone_name(unix_ms, now))
 }
 
 /// The abbreviation of the zone of `now` at a time, which depends on summer time.
-pub fn zone_name(unix_ms: u64, now: &Zoned) -> String {
-    timestamp(unix_ms).to_zoned(now.time_zone().clone()).strftime("%Z").to_string()
+pub fn zone_name(unix_ms: u64, now: &ZonedDateTime) -> String {
+    timestamp(unix_ms).to_zoned_datetime(now.time_zone().clone()).strftime("%Z").to_string()
 }
 
 pub fn rfc_3339(unix_ms: u64) -> String {

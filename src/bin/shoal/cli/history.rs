@@ -5,7 +5,7 @@ use super::support::args::Common;
 use super::{support::check_output, support::service_name};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use shoal::client::Client;
 use shoal::serve::history::EventName;
 use shoal::serve::history::when::{self, When};
@@ -67,7 +67,7 @@ pub(super) fn path_with<'a>(path: &str, parameters: impl IntoIterator<Item = (&'
 }
 
 /// The time of a flag, which must not be in the future.
-pub(super) fn past_ms(flag: &str, time: When, now: &Zoned) -> Result<u64, CliFailure> {
+pub(super) fn past_ms(flag: &str, time: When, now: &ZonedDateTime) -> Result<u64, CliFailure> {
     let at_ms = time.start(now).map_err(|why| CliFailure::usage(format!("{flag}: {why}")))?;
     if at_ms > when::unix_ms_of(now) {
         let [at, now] = [at_ms, when::unix_ms_of(now)].map(|ms| when::show(ms, now));
@@ -138,7 +138,7 @@ pub(super) async fn history(args: HistoryFlags, output: &mut Output<'_>) -> Resu
 }
 
 /// What happened, who did it, and why.
-fn sentence(entry: &HistoryEntry, now: &Zoned) -> String {
+fn sentence(entry: &HistoryEntry, now: &ZonedDateTime) -> String {
     let mut text = entry.text.clone();
     if let Some(until) = entry.until_unix_ms.filter(|until| until.abs_diff(entry.at_unix_ms) >= 1_000) {
         let [from, until] = [entry.at_unix_ms, until].map(|ms| when::show(ms, now));

@@ -6,7 +6,7 @@
 use super::{When, instant, malformed, zone, zone_of};
 use jiff::civil::{Date, Time, Weekday};
 use jiff::fmt::strtime::{self, BrokenDownTime};
-use jiff::{ToSpan as _, Zoned};
+use jiff::{ToSpan as _, ZonedDateTime};
 use std::collections::BTreeSet;
 
 /// `_` joins the words, because a space would also match nothing, and `Dec 2026` would be the 20th.
@@ -27,7 +27,7 @@ struct CalendarWords<'a> {
     zones: Vec<&'a str>,
 }
 
-pub(super) fn parse(text: &str, now: &Zoned) -> Result<When, String> {
+pub(super) fn parse(text: &str, now: &ZonedDateTime) -> Result<When, String> {
     let mut words = CalendarWords::default();
     for word in text.split(|c: char| c.is_whitespace() || "[]()".contains(c)) {
         words.add(word.trim_end_matches(','));

@@ -6,9 +6,9 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
 /// Nine in the morning after the night in which summer time ended.
-fn now() -> Zoned {
+fn now() -> ZonedDateTime {
     let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").expect("valid");
-    jiff::civil::datetime(2026, 10, 25, 9, 0, 0, 0).to_zoned(zone).expect("exists")
+    jiff::civil::datetime(2026, 10, 25, 9, 0, 0, 0).to_zoned_datetime(zone).expect("exists")
 }
 
 fn when(text: &str) -> When {
@@ -68,7 +68,7 @@ fn reads_what_it_shows() {
     assert_eq!(when(&show(1_767_225_600_123, &now())).start_ms(&now()), 1_767_225_600_123);
 }
 
-fn read(text: &str, now: &Zoned) -> Result<String, String> {
+fn read(text: &str, now: &ZonedDateTime) -> Result<String, String> {
     When::parse(text, now)?.start(now).map(rfc_3339)
 }
 
@@ -180,7 +180,7 @@ fn printed_time_is_read_as_the_same_instant_or_refused_as_ambiguous() {
         {
             at = change.timestamp() + rng.random_range(-5_000..5_000_i32).seconds();
         }
-        let here = (at + rng.random_range(0..7_000_i32).hours()).to_zoned(zone.clone());
+        let here = (at + rng.random_range(0..7_000_i32).hours()).to_zoned_datetime(zone.clone());
         let elsewhere = here.with_time_zone(other);
         let at_ms = unix_ms(at);
         let want = Ok(rfc_3339(at_ms));
@@ -188,7 +188,7 @@ fn printed_time_is_read_as_the_same_instant_or_refused_as_ambiguous() {
             assert_eq!(read(&text, &here), want, "{text} at {here}");
         }
         for format in FORMATS {
-            let text = at.to_zoned(zone.clone()).strftime(format).to_string();
+            let text = at.to_zoned_datetime(zone.clone()).strftime(format).to_string();
             let has_zone = format.contains(['z', 'Z', 's']);
             if has_zone || !zone.to_ambiguous_timestamp(zone.to_datetime(at)).is_ambiguous() {
                 assert_eq!(read(&text, &here), want, "{text} at {here}");

@@ -6,12 +6,16 @@
 use jiff::civil::DateTime;
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::{self, Offset, TimeZone};
-use jiff::{Timestamp, ToSpan as _, Zoned};
+use jiff::{Timestamp, ToSpan as _, ZonedDateTime};
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 /// The zone that all `words` agree on, as in `+0000 UTC`, around the time `near`. `None` if there are none.
-pub(super) fn resolve(words: &[&str], near: DateTime, now: &Zoned) -> Result<Option<TimeZone>, String> {
+pub(super) fn resolve(
+    words: &[&str],
+    near: DateTime,
+    now: &ZonedDateTime,
+) -> Result<Option<TimeZone>, String> {
     if let [name] = words
         && name.contains('/')
     {
@@ -61,7 +65,7 @@ fn offsets_named(word: &str, known: &BTreeSet<(String, Offset)>) -> BTreeSet<Off
     known.iter().filter(|(name, _)| name.eq_ignore_ascii_case(word)).map(|(_, offset)| *offset).collect()
 }
 
-fn offsets_anywhere(word: &str, now: &Zoned) -> BTreeSet<Offset> {
+fn offsets_anywhere(word: &str, now: &ZonedDateTime) -> BTreeSet<Offset> {
     static WORLD: OnceLock<BTreeSet<(String, Offset)>> = OnceLock::new();
     if ["Z", "UT", "UTC", "GMT"].iter().any(|name| name.eq_ignore_ascii_case(word)) {
         return [Offset::UTC].into();

@@ -1,7 +1,5 @@
 //! The Rust caller of `test_table.py`, which describes the input and the output.
 
-#![expect(clippy::print_stdout, reason = "the test reads the results from there")]
-
 use shoal_client::{CallOptions, Client, TryAnother};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

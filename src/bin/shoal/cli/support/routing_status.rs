@@ -6,7 +6,7 @@ use crate::cli::services::SelectionFlags;
 use crate::cli::support::check_output;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use shoal::client::{Client, Endpoint, Error, Query};
 use shoal::serve::history::when::{self, When};
 use shoal_protocol::model::{Health, ServiceHealth};
@@ -219,7 +219,7 @@ pub(in crate::cli) async fn instances_at(
     Ok(Exit::Done)
 }
 
-fn not_covered(past: &PastInstances, at: &str, now: &Zoned) -> String {
+fn not_covered(past: &PastInstances, at: &str, now: &ZonedDateTime) -> String {
     let why = match (past.begins_unix_ms, &past.gap, past.not_covered.as_deref()) {
         (Some(begin), ..) => format!("it goes back to {}", when::show(begin, now)),
         (_, Some(gap), _) => {
