@@ -253,9 +253,6 @@ impl HistoryRecorder {
         self.writer.set_view(Arc::clone(&view));
         let mut services = view.rerouted_since(&earlier);
         services.extend(changed_at.keys().cloned());
-        if !Arc::ptr_eq(view.vanished(), earlier.vanished()) {
-            services.extend(view.vanished().keys().chain(earlier.vanished().keys()).cloned());
-        }
         for service in services {
             let at_ms = changed_at.get(&service).copied().unwrap_or(self.now_ms);
             let RoutingChange { before, after, returns_omitted, .. } =

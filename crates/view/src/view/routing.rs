@@ -88,7 +88,11 @@ impl View {
         let touched = self.touched_after(earlier.index).and_then(|all| all.filter_map(named).collect());
         touched.unwrap_or_else(|| {
             let names = self.services.keys().chain(earlier.services.keys());
-            names.filter(|name| self.ranks_index(name) != earlier.ranks_index(name)).cloned().collect()
+            let reranked = names.filter(|name| self.ranks_index(name) != earlier.ranks_index(name));
+            // A service can appear and vanish between two views.
+            let vanished = self.vanished.keys().chain(earlier.vanished.keys());
+            let vanished = vanished.filter(|name| self.vanished.get(*name) != earlier.vanished.get(*name));
+            reranked.chain(vanished).cloned().collect()
         })
     }
 }

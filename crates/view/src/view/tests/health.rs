@@ -130,6 +130,8 @@ fn health_agrees_with_lookups_after_random_changes() {
                 let Some((health, since_ms)) = view.health(service) else {
                     assert_eq!(view.size_of(service), 0, "{context}");
                     assert_eq!(view.downtime(service), None, "{context}");
+                    let is_noticed = view.rerouted_since(&earlier).contains(service);
+                    assert!(earlier.health(service).is_none() || is_noticed, "{context}");
                     down_ms.remove(service);
                     continue;
                 };
@@ -258,6 +260,17 @@ fn service_vanishes_with_its_host_for_an_hour() {
         world.builder.expire_held(0);
         assert_eq!(report(&mut world, "web").as_deref(), expected);
     }
+}
+
+#[test]
+fn service_that_appears_and_vanishes_between_two_views_counts_as_rerouted() {
+    let mut world = World::with_nodes(&NODES);
+    let earlier = world.publish();
+
+    world.service("n2", service_record("a", "web", &[], 80));
+    world.builder.set_member(member("n2", MemberStatus::Left));
+
+    assert!(world.publish().rerouted_since(&earlier).contains("web"));
 }
 
 #[test]
