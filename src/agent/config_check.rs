@@ -224,7 +224,7 @@ mod tests {
             let http = Some("127.0.0.1:8500".to_owned());
             let args = AgentArgs { http, data_dir: Some(directory.path().into()), ..AgentArgs::default() };
             let mut err = Vec::new();
-            config_check(&args, &mut Vec::new(), &mut err);
+            assert_eq!(config_check(&args, &mut Vec::new(), &mut err), ExitCode::SUCCESS);
             let said = String::from_utf8(err).expect("is text");
             assert_eq!(said.contains("after the upgrade, only root"), is_named, "{said}");
         }
@@ -234,7 +234,7 @@ mod tests {
     fn valid_configuration_is_printed_as_toml() {
         let args = AgentArgs { node: Some("n1".to_owned()), no_persist: true, ..AgentArgs::default() };
         let (mut out, mut err) = (Vec::new(), Vec::new());
-        config_check(&args, &mut out, &mut err);
+        assert_eq!(config_check(&args, &mut out, &mut err), ExitCode::SUCCESS);
         let shown: toml::Table = String::from_utf8(out).expect("is text").parse().expect("is TOML");
         assert_eq!(shown["node"].as_str(), Some("n1"));
         assert_eq!(shown["probe_interval"].as_str(), Some("1s"));

@@ -346,7 +346,7 @@ fn writer_process_for_the_kill_test() {
     let Some(path) = std::env::var_os("SHOAL_TEST_WRITER_DIR") else { return };
     let data = DataDir::open(Path::new(&path)).expect("opens");
     let start = data.load().expect("loads").map_or(0, |s| s.generation.0);
-    for generation in start + 1.. {
+    for generation in start + 1..=u64::MAX {
         data.save(&saved_with(generation)).expect("saves");
     }
 }

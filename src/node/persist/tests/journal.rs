@@ -288,7 +288,7 @@ fn journal_process_for_the_kill_test() {
     let mut state = data.load().expect("loads").map(|saved| saved.restore(MOMENT)).unwrap_or_default();
     let first = changes_in(&state).last().map_or(0, |last| last + 1);
     let mut store = StateStore::new(data);
-    for n in first.. {
+    for n in first..=usize::MAX {
         let slot = format!("s{}", n % SLOTS);
         add(&mut state, &slot, 100_000);
         let service = state.services.get_mut(slot.as_str()).expect("was added");
