@@ -14,10 +14,10 @@ const socketPath = process.env.SHOAL_SOCKET || "/run/shoal/agent.sock";
 const TRIES = 3;
 const AVOID_MS = 10_000;
 const FORGET_MS = 60_000;
-// Error codes of Node, fetch, Postgres and MySQL, and the messages of libraries that have no code for this.
+// Error codes of Node, fetch, got, Postgres and MySQL, and the messages of libraries that have no code for this.
 const NETWORK_ERRORS = [
   /^(ECONN[A-Z]+|EPIPE|ETIMEDOUT|E(HOST|NET)UNREACH|ENOTFOUND|EAI_AGAIN|ERR_STREAM_PREMATURE_CLOSE)$/,
-  /^(UND_ERR_(SOCKET|\w+_TIMEOUT|RES_CONTENT_LENGTH_MISMATCH)|HPE_INVALID_EOF_STATE)$/,
+  /^(UND_ERR_(SOCKET|\w+_TIMEOUT|RES_CONTENT_LENGTH_MISMATCH)|HPE_INVALID_EOF_STATE|ERR_HTTP_CONTENT_LENGTH_MISMATCH)$/,
   /^(08\w{3}|57P0[1-3]|PROTOCOL_CONNECTION_LOST)$/,
   /^(Connection terminated unexpectedly|Connection is closed\.|stream has been aborted)$/,
 ];
