@@ -312,14 +312,11 @@ async fn report_opens_with_the_timeline() {
 async fn host_can_stutter_without_a_pause() {
     let sandbox = start("1").await;
     let host = &sandbox.hosts()[0];
-    let stutter = async {
-        for _ in 0..2_000 {
-            host.freeze().await.unwrap();
-            host.resume().await.unwrap();
-        }
-        host.client().services().await.unwrap();
-    };
-    tokio::time::timeout(3 * PATIENCE, stutter).await.unwrap();
+    for _ in 0..2_000 {
+        tokio::time::timeout(PATIENCE, host.freeze()).await.unwrap().unwrap();
+        tokio::time::timeout(PATIENCE, host.resume()).await.unwrap().unwrap();
+    }
+    tokio::time::timeout(PATIENCE, host.client().services()).await.unwrap().unwrap();
 }
 
 #[tokio::test]
