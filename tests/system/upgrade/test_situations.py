@@ -15,12 +15,12 @@ pytestmark = pytest.mark.release
 REMEDY = "shoal join --stop-waiting"
 NODE_PROGRAM = """
 await fetch("data:,"); // Loads the bundled undici, so that no package is needed.
-const Agent = globalThis[Symbol.for("undici.globalDispatcher.1")].constructor;
+const Agent = globalThis[Symbol.for("undici.globalDispatcher.2")].constructor;
 const dispatcher = new Agent({ connect: { socketPath: process.env.SHOAL_SOCKET } });
 const body = '{"Name": "web"}';
 const put = await fetch("http://shoal/v1/agent/service/register", { dispatcher, method: "PUT", body });
-const get = await fetch("http://any.example/v1/health/service/web", { dispatcher });
-console.log(put.status, get.status);
+const get = (host) => fetch(`http://${host}/v1/health/service/web`, { dispatcher }).then(({ status }) => status);
+console.log(put.status, await get("shoal"), await get("localhost"), await get("any.example"));
 process.exit(0);
 """
 REBOUND_PAGE = """<body><script>
@@ -191,9 +191,10 @@ def test_only_a_crash_under_heartbeat_leaves_a_vanished_service(sandbox):
         poll_equal("the health on the release's agent", lambda: health(old, "job"), expected)
 
 
-def test_node_may_use_any_hostname_on_the_socket(sandbox):
+def test_node_may_use_any_hostname_without_a_dot_on_the_socket(sandbox):
+    """With a dot, its request has no header that a rebound page could not send."""
     cluster(sandbox, "")
-    assert sandbox.run("node", "--input-type=module", stdin=NODE_PROGRAM).split() == ["200", "200"]
+    assert sandbox.run("node", "--input-type=module", stdin=NODE_PROGRAM).split() == ["200", "200", "200", "403"]
 
 
 @pytest.mark.parametrize(("hostname", "status"), [("localhost", 200), ("rebound.test", 403)])

@@ -40,8 +40,8 @@ pub(super) fn check(policy: &AccessPolicy, peer: Caller, parts: &Parts) -> Resul
     }
 }
 
-/// Node's `fetch` sends `Accept-Language` too, but with `Sec-Fetch-Mode`, which a browser never sends without `Sec-Fetch-Site`
-/// and which a page cannot add. Other clients keep working with a made-up host such as `shoal`, because a website's name has a dot.
+/// Node's `fetch` sends `Accept-Language` too. It keeps working with a made-up host such as `shoal`, because a website's name has a
+/// dot. `Sec-Fetch-Mode` alone proves another client: a browser sends it only with `Sec-Fetch-Site`, and a page cannot add it.
 fn is_from_browser(headers: &HeaderMap) -> bool {
     let has_domain = || headers.get(HOST).is_some_and(|host| host.as_bytes().contains(&b'.'));
     headers.contains_key(ORIGIN)
