@@ -40,13 +40,12 @@ pub(super) fn check(policy: &AccessPolicy, peer: Caller, parts: &Parts) -> Resul
     }
 }
 
-/// Node's `fetch` sends `Accept-Language` too. It keeps working with a made-up host such as `shoal`, because a website's name has a
-/// dot. `Sec-Fetch-Mode` alone proves another client: a browser sends it only with `Sec-Fetch-Site`, and a page cannot add it.
+/// Node's `fetch` sends `Accept-Language` too. A made-up host such as `shoal` works, because a website's name has a dot.
 fn is_from_browser(headers: &HeaderMap) -> bool {
     let has_domain = || headers.get(HOST).is_some_and(|host| host.as_bytes().contains(&b'.'));
     headers.contains_key(ORIGIN)
         || headers.contains_key("sec-fetch-site")
-        || (headers.contains_key(ACCEPT_LANGUAGE) && !headers.contains_key("sec-fetch-mode") && has_domain())
+        || (headers.contains_key(ACCEPT_LANGUAGE) && has_domain())
 }
 
 /// The origin of a change, unless it is the host that the request is for.
