@@ -219,6 +219,24 @@ fn passed_deadlines_of_releases_do_not_move_back() {
     }
 }
 
+/// The key in a sample's key file was removed so long ago that its keyring has forgotten it.
+#[test]
+fn remembers_the_keys_that_releases_retired() {
+    for sample in samples_with("key-history") {
+        let is_file_unrelated_without = |omitted: &str| {
+            let files: Vec<&str> = FILES.iter().copied().filter(|file| *file != omitted).collect();
+            sample
+                .copy(&files)
+                .start(Vec::new())
+                .request("/v1/shoal/migration")
+                .body
+                .contains("key_file_unused")
+        };
+        assert!(!is_file_unrelated_without(""), "{}", sample.release.display());
+        assert!(is_file_unrelated_without("key-history"));
+    }
+}
+
 fn samples_with(file: &str) -> Vec<Sample> {
     let found: Vec<Sample> = samples().into_iter().filter(|sample| sample.has(file)).collect();
     assert!(!found.is_empty(), "no release has {file}");

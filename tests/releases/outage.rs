@@ -116,6 +116,36 @@ fn reports_the_lost_primaries_of_releases() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux has a saved catalog")]
+fn reports_the_crashes_of_releases() {
+    for sample in outage_samples_with("crashes") {
+        let crashes = |reports: &[Value]| -> Vec<String> {
+            let all = reports.iter().filter_map(|report| report["crashes"].as_array()).flatten();
+            all.map(|crash| format!("{} on {} {}", crash["id"], crash["node"], crash["cause"])).collect()
+        };
+        let reported_without = |omitted: &[&str]| {
+            crashes(start_without(&sample, omitted).get("/v1/shoal/services").as_array().expect("is a list"))
+        };
+        assert_eq!(reported_without(&[]), crashes(&sample.answers.crashed), "{}", sample.release.display());
+        assert_ne!(reported_without(&["crashes"]), crashes(&sample.answers.crashed));
+    }
+}
+
+#[test]
+fn withdraws_the_instances_whose_listener_releases_missed() {
+    for sample in outage_samples_with("listeners") {
+        let withdrawn_without = |omitted: &[&str]| -> Vec<String> {
+            let checks = start_without(&sample, omitted).get("/v1/health/node/web-1");
+            let ids = checks.as_array().into_iter().flatten().filter_map(|check| check["CheckID"].as_str());
+            ids.filter_map(|id| id.strip_prefix("_listener:")).map(str::to_owned).collect()
+        };
+        let withdrawn = withdrawn_without(&[]);
+        assert!(sample.answers.without_listener.iter().all(|id| withdrawn.contains(id)), "{withdrawn:?}");
+        assert_eq!(withdrawn_without(&["listeners"]), [""; 0]);
+    }
+}
+
+#[test]
 fn keeps_the_remote_drains_of_releases() {
     for sample in outage_samples_with("remote-drains") {
         // The catalog has copies of the drains.

@@ -1,6 +1,6 @@
 //! The Rust that a release's user docs show still compiles, and works as the docs say.
 
-#[path = "5a79473/documented.rs"]
+#[path = "782a2d6/documented.rs"]
 #[allow(warnings, unreachable_pub, clippy::all, clippy::restriction, reason = "frozen, and partly only compiled")]
 #[rustfmt::skip]
 mod documented;

@@ -77,6 +77,12 @@ pub(crate) struct Answers {
     /// The health reports of the services whose primary left together with the vanished ones.
     #[serde(default)]
     pub(crate) on_standby: Vec<Value>,
+    /// The health reports of the services with an open crash.
+    #[serde(default)]
+    pub(crate) crashed: Vec<Value>,
+    /// The local instances whose listener has gone.
+    #[serde(default)]
+    pub(crate) without_listener: Vec<String>,
     /// The active remote drains.
     #[serde(default)]
     pub(crate) drains: Vec<Value>,
@@ -169,6 +175,12 @@ impl Sample {
                 .iter()
                 .map(|report| report["since_unix_ms"].as_u64().expect("is a time"));
             crate::state_stamp::postdate(&data.join(name), times);
+        }
+        if present.contains(&"crashes") {
+            let crashes =
+                self.answers.crashed.iter().filter_map(|report| report["crashes"].as_array()).flatten();
+            let times = crashes.map(|crash| crash["since_unix_ms"].as_u64().expect("is a time"));
+            crate::state_stamp::postdate(&data.join("crashes"), times);
         }
         copy
     }

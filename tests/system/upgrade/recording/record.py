@@ -35,7 +35,14 @@ FORMER_NAME = "web-0"
 CLUSTER = "prod"
 # A migration whose deadline has passed.
 MIGRATION = 'former_cluster = "staging"\nformer_until = "2020-03-01T18:00:00Z"\n'
-OUTAGE_FILES = ("members", "catalog", "reserve", "vanished", "lost-primaries", "remote-drains", "outages")
+OUTAGE_FILES = (
+    *("members", "catalog", "reserve", "remote-drains"),
+    *("vanished", "lost-primaries", "outages", "crashes", "listeners"),
+)
+# More than a keyring remembers, so only `key-history` knows that the key in `keys` was retired.
+FURTHER_REMOVALS = 13
+# No test machine has a server at this port.
+EXITED_PORT = 9
 # Twice the time that the manual gives an agent to test how a server responds to EOF.
 EOF_TEST_TIMEOUT_S = 80
 ROWS_TEMPLATE = """\
@@ -74,7 +81,7 @@ def write(file: Path, value: object) -> None:
 
 def record(sandbox: Sandbox, directory: Path) -> dict[str, object]:
     """Runs two agents, one of which is recorded, and copies what it keeps."""
-    keys = [sandbox.run("shoal", "keygen").strip() for _ in range(3)]
+    keys = [sandbox.run("shoal", "keygen").strip() for _ in range(3 + FURTHER_REMOVALS)]
     key_file = directory / "keys"
     key_file.write_text(keys[0] + "\n")
     key_file.chmod(0o600)
@@ -154,6 +161,10 @@ def record_outage(sandbox: Sandbox, directory: Path) -> None:
     sandbox.cleanup.enter_context(socket.create_server((agent.address, 9000)))
     agent.put("/v1/agent/service/register", {"Name": "silent", "Port": 9000})
     poll("the silent port is saved", (agent.data / "ignores-eof").exists, EOF_TEST_TIMEOUT_S)
+    with socket.create_server((agent.address, EXITED_PORT)):
+        agent.put("/v1/agent/service/register", {"Name": "exited", "Port": EXITED_PORT})
+        poll("the listener is saved", lambda: b"exited" in (agent.data / "listeners").read_bytes())
+    poll("the exit is noticed", lambda: not agent.instances("exited"))
     # This drain follows the outage. Only `outages` distinguishes it from a drain that caused one.
     agent.put("/v1/agent/service/register", {"Name": "broken", "Check": {"TTL": registrations.NEVER}})
     poll("the outage is saved", (agent.data / "outages").exists)
@@ -166,6 +177,7 @@ def record_outage(sandbox: Sandbox, directory: Path) -> None:
     poll("the instances arrive", lambda: len(instances()) == 3)
     poll("all agents are members", lambda: len(agent.get("/v1/shoal/members")) == 4)
     poll("the members are saved", (agent.data / "members").exists)
+    crash_worker(sandbox, agent, primary, standby)
     passer_by = Agent.on_loopback(sandbox, "cache-1", 6, *common, "--join", agent.address)
     passer_by.start()
     passer_by.put("/v1/agent/service/register", {"Name": "cache", "Port": 6379})
@@ -211,6 +223,8 @@ def record_outage(sandbox: Sandbox, directory: Path) -> None:
         "instances": instances(),
         "vanished": [report for report in agent.get("/v1/shoal/services") if report["health"] == "vanished"],
         "on_standby": [report for report in agent.get("/v1/shoal/services") if report["health"] == "standby"],
+        "crashed": [report for report in agent.get("/v1/shoal/services") if report.get("crashes")],
+        "without_listener": ["exited"],
         "drains": agent.get("/v1/shoal/drains"),
         "planned_outages": PLANNED_OUTAGE.findall(agent.text("GET", "/metrics")),
     }
@@ -218,6 +232,16 @@ def record_outage(sandbox: Sandbox, directory: Path) -> None:
     ignored = shutil.ignore_patterns("lock", "*.new", "history", "callers")
     shutil.copytree(agent.data, directory, ignore=ignored, dirs_exist_ok=True)
     write(directory / "answers.json", answers)
+
+
+def crash_worker(sandbox: Sandbox, observer: Agent, survivor: Agent, victim: Agent) -> None:
+    """Gives the service `worker` an instance on two hosts, and lets one of them fail."""
+    survivor.put("/v1/agent/service/register", {"Name": "worker"})
+    command = ["sh", "-c", "until [ -e crash ]; do sleep 0.05; done; exit 3"]
+    sandbox.spawn("worker", "shoal", "run", "--socket", victim.socket, "worker", "--", *command)
+    poll("both workers pass", lambda: len(observer.instances("worker")) == 2)
+    (sandbox.home / "crash").touch()
+    poll("the crash is saved", (observer.data / "crashes").exists)
 
 
 def record_rendered(sandbox: Sandbox, directory: Path) -> None:
@@ -266,7 +290,7 @@ def has_saved_history(agent: Agent, events: int) -> bool:
 
 
 def rotate(agent: Agent, keys: list[str]) -> None:
-    """Replaces the first key by the second one, and accepts a third."""
+    """Replaces the first key by the second one, installs and removes all after the third, and accepts the third."""
 
     def known() -> list[dict[str, object]]:
         listed: list[dict[str, object]] = agent.get("/v1/shoal/keyring")["keys"]
@@ -279,6 +303,11 @@ def rotate(agent: Agent, keys: list[str]) -> None:
     agent.put(f"/v1/shoal/keyring/use/{second}")
     poll("both agents use the second key", lambda: [key["use"] for key in known() if key["id"] == second] == [2])
     agent.put(f"/v1/shoal/keyring/remove/{first}")
+    for spare in keys[3:]:
+        agent.put("/v1/shoal/keyring/install", {"Key": spare})
+        (installed,) = (key["id"] for key in known() if key["id"] not in (first, second))
+        agent.put(f"/v1/shoal/keyring/remove/{installed}")
+        poll("both agents have removed the key", lambda: len(known()) == 1)
     agent.put("/v1/shoal/keyring/install", {"Key": keys[2]})
 
 

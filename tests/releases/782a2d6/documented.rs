@@ -1,4 +1,4 @@
-//! The Rust that the user docs of 0.6.0 show. Every later version must compile this file unchanged.
+//! The Rust that the user docs of 0.7.0 show. Every later version must compile this file unchanged.
 //!
 //! Most modules are copies of examples. Those whose names end in `_calls` use what the pages name in prose and tables.
 
@@ -201,6 +201,10 @@ pub mod node_calls {
         builder.protect(["db"], [key], true).service_key_file("/etc/db/db.key")
     }
 
+    fn without_key(builder: Builder) -> Builder {
+        builder.allow_plaintext()
+    }
+
     fn variants(event: Event, error: StartError, ended: Ended) -> bool {
         matches!(event, Event::Lagged { .. })
             || matches!(error, StartError::NameTaken { .. })
@@ -295,6 +299,12 @@ pub mod sandbox_calls {
         a.start_agent().await?;
         a.restart_agent().await
     }
+}
+
+/// The modules that the front page of `shoal` lists as public.
+pub mod front_page_modules {
+    use shoal::agent::Shell;
+    use shoal::{Client, Node, Service, client, node, sim, testing};
 }
 
 /// From the front page of `shoal`.
