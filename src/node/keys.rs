@@ -133,6 +133,12 @@ pub(super) fn unused_file(
              the others are gone for good, run `shoal join --stop-waiting`",
             live + absent
         ),
+        Some(RotationObstacle::SilentHosts { names, left }) => format!(
+            "wait up to {} min for the silent hosts that lack it, such as {}, because the switch would lock them out; if \
+             they are gone for good, run `shoal join --stop-waiting`",
+            left.as_secs().div_ceil(60),
+            names.join(", ")
+        ),
         Some(RotationObstacle::MayBeRetired) => {
             "make sure that it is a new key, because the cluster has removed more keys than it \
              remembers, and then run `shoal join --stop-waiting`"
@@ -144,7 +150,7 @@ pub(super) fn unused_file(
         name: "key_file_unused",
         seen: format!(
             "key {first} of the key file is unrelated to the saved keyring: this agent keeps encrypting with key {primary}, \
-             so new hosts with that file cannot join it"
+             so that old key still works, and new hosts with that file cannot join it"
         ),
         remedy: format!(
             "if the key file is wrong, correct it and restart the agent; to switch this cluster to key {first}, {next} (docs/keys.md); to move to a cluster that uses key {first}, check \

@@ -4,6 +4,8 @@
 //!
 //! The hosts run on the engine without a [`World`](crate::World), whose oracle expects each host to stay in one cluster.
 
+mod outages;
+
 use crate::core::start::{AgentParts, FormerSettings, SavedMembership, StartDecision, WantedMembership};
 use crate::core::{Agent, Config, Identity};
 use crate::engine::Engine;
@@ -569,8 +571,9 @@ fn rotation_to_the_key_file_survives_restarts_and_new_hosts_and_never_sends_the_
         }
         world.pass(10);
         if has_listened {
-            // As a member with the old file, it holds the rotation up.
+            // As a member with the old file, it holds the rotation up, also for a while after it has failed.
             world.engine.kill(host_id(LISTENER));
+            world.pass(15 * 60);
         }
         world.pass(60);
         assert!(STAFF.iter().all(|n| world.keys_of(*n) == [new]), "seed {seed}");

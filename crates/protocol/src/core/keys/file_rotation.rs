@@ -6,7 +6,7 @@
 //!
 //! | step | begins when | the agent then |
 //! |---|---|---|
-//! | `Accepting` | all live members offer the file and are a majority, or one of them accepts it already | also opens datagrams with the file's keys |
+//! | `Accepting` | all live members offer the file and are a majority, and no silent host may need the old key; or one of them accepts it already | also opens datagrams with the file's keys |
 //! | `Using` | all members that offer the file accept it | seals with the file's first key |
 //! | `Done` | all members that offer the file use it | replaces its keyring, with the old keys marked as removed |
 //!
@@ -14,7 +14,9 @@
 //! key may have leaked. Until then nothing is saved either: an agent that restarts has the file, and catches up.
 //!
 //! A step is never taken back, because the others may have acted on it. So a member that joins with the old key after the
-//! first step is locked out, as it would be a moment later.
+//! first step is locked out, as it would be a moment later. For the same reason a silent host gets [`SILENCE_MAX`] to return.
+//! Waiting for good would be worse, because new hosts cannot join until the switch, and a fleet of spot machines always has a
+//! failed member.
 
 use crate::model::{Instant, KeyId, NodeName, NodeRecord};
 use std::time::Duration;
@@ -24,6 +26,8 @@ const WAITING_PAUSE: Duration = Duration::from_secs(1);
 const ROTATING_PAUSE: Duration = Duration::from_millis(100);
 /// The key search gets this long to find another cluster first. Hosts that move together must not bring their old one along.
 const OFFER_AFTER: Duration = Duration::from_secs(3);
+/// A host that has been silent for less than this may only be cut off or rebooting, so it still counts as a member.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(15 * 60);
 /// Members that a [`RotationObstacle`] names.
 const NAMES_MAX: usize = 5;
 
@@ -53,6 +57,20 @@ pub enum RotationObstacle {
     },
     /// The file is older than this host's history of keys, and the keyring has forgotten some removals.
     MayBeRetired,
+    /// Hosts without the file have been silent for a short time, and the switch would lock them out.
+    SilentHosts {
+        /// The node names or addresses of some of them.
+        names: Vec<String>,
+        /// How long the agent waits for the last of them.
+        left: Duration,
+    },
+}
+
+/// A host that has stopped responding without leaving, and is not known to have the key file.
+pub(super) struct SilentHost {
+    /// Its node name, or else its address.
+    pub(super) name: String,
+    pub(super) silent_for: Duration,
 }
 
 /// What an agent knows about the other members.
@@ -61,6 +79,7 @@ pub(super) struct RotationEvidence {
     pub(super) records: Vec<Option<NodeRecord>>,
     /// The hosts that may be the rest of the cluster. `None` while the agent is not ready to judge that.
     pub(super) absent: Option<usize>,
+    pub(super) silent: Vec<SilentHost>,
 }
 
 #[derive(Debug)]
@@ -68,6 +87,7 @@ pub(super) struct FileRotation {
     /// The ids of the file's keys, the primary one first.
     file: Vec<KeyId>,
     step: RotationStep,
+    began: Instant,
     due: Instant,
     obstacle: Option<RotationObstacle>,
     may_be_retired: bool,
@@ -81,6 +101,7 @@ impl FileRotation {
         Self {
             file,
             step: RotationStep::Starting,
+            began: now,
             due: now + OFFER_AFTER,
             obstacle,
             may_be_retired,
@@ -90,6 +111,15 @@ impl FileRotation {
 
     pub(super) const fn step(&self) -> RotationStep {
         self.step
+    }
+
+    /// When the agent started with this file.
+    pub(super) const fn began(&self) -> Instant {
+        self.began
+    }
+
+    pub(super) fn is_offered_by(&self, node: &NodeRecord) -> bool {
+        node.offered_keys() == self.file
     }
 
     pub(super) const fn due(&self) -> Instant {
@@ -110,7 +140,11 @@ impl FileRotation {
     pub(super) const fn confirm(&mut self) {
         self.is_confirmed |= matches!(
             self.obstacle,
-            Some(RotationObstacle::NoMajority { .. } | RotationObstacle::MayBeRetired)
+            Some(
+                RotationObstacle::NoMajority { .. }
+                    | RotationObstacle::MayBeRetired
+                    | RotationObstacle::SilentHosts { .. }
+            )
         );
     }
 
@@ -142,7 +176,7 @@ impl FileRotation {
         let Some(absent) = evidence.absent.filter(|_| evidence.records.iter().all(Option::is_some)) else {
             return Some(RotationObstacle::NotReady);
         };
-        let others = evidence.records.iter().flatten().filter(|node| node.offered_keys() != self.file);
+        let others = evidence.records.iter().flatten().filter(|node| !self.is_offered_by(node));
         let names: Vec<NodeName> = others.map(|node| node.name.clone()).take(NAMES_MAX).collect();
         if !names.is_empty() {
             return Some(RotationObstacle::OtherFiles(names));
@@ -158,6 +192,9 @@ impl FileRotation {
         if live == 1 || live <= absent {
             return Some(RotationObstacle::NoMajority { live, absent });
         }
-        None
+        let awaited = || evidence.silent.iter().filter(|host| host.silent_for < SILENCE_MAX);
+        let left = SILENCE_MAX - awaited().map(|host| host.silent_for).min()?;
+        let names = awaited().map(|host| host.name.clone()).take(NAMES_MAX).collect();
+        Some(RotationObstacle::SilentHosts { names, left })
     }
 }

@@ -8,7 +8,8 @@
 //! the agent follows at once. Any other response is no such reason: a host that is new or reinstalled during the rollout of a key
 //! file responds too, with nothing but that file in its keyring, and would draw the agent out of a working cluster. So each round
 //! weighs the responses to the round before. The agent switches if the responders outnumber the members that it would leave, or if
-//! its own `join` leads to a responder and to none of those members.
+//! its own `join` leads to a responder and to none of those members. A switch cannot be undone, so members that have failed only
+//! [a short time ago](super::file_rotation::SILENCE_MAX) still count.
 //!
 //! Such a switch can also happen in the middle of a rollout, if many hosts are new or reinstalled. Those have no remote drains, so
 //! the agent must take the cluster's drains along. It must not take them to another cluster, whose hosts can have the same names.
@@ -32,7 +33,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// Senders of join requests that are remembered. The oldest one is forgotten.
 const CALLERS_MAX: usize = 16;
-/// Responders that are counted in one round.
+/// Responders that are counted in one round, and that are remembered.
 const RESPONDERS_MAX: usize = 256;
 /// An agent that has just started knows no members. They get this long to respond, which is enough for three requests.
 const HEAD_START: Duration = Duration::from_millis(1_500);
@@ -53,7 +54,7 @@ pub(crate) struct KeySearchRound {
     pub(crate) others: Vec<SocketAddr>,
     /// The addresses of failed members.
     pub(crate) failed: Vec<SocketAddr>,
-    /// The number of other live members.
+    /// The number of other members that are live, or have been silent for a short time.
     pub(crate) members: usize,
     /// Whether `join` has the address of one of them.
     pub(crate) joins_members: bool,
@@ -75,6 +76,8 @@ pub(crate) struct KeySearch {
     join: Vec<SocketAddr>,
     /// The responders of this round.
     responders: BTreeMap<SocketAddr, KeyResponse>,
+    /// The responders of all rounds.
+    users: BTreeSet<SocketAddr>,
     /// The number of responders in the round before.
     responded: usize,
     may_switch: bool,
@@ -123,6 +126,7 @@ impl KeySearch {
             decides_from: now + HEAD_START,
             join: Vec::new(),
             responders: BTreeMap::new(),
+            users: BTreeSet::new(),
             responded: 0,
             may_switch: false,
             has_joined_members: false,
@@ -155,6 +159,15 @@ impl KeySearch {
         self.has_joined_members && !self.has_met_changed_keys
     }
 
+    /// Whether the host at `addr` is known to use the awaited keys.
+    pub(crate) fn has_responded(&self, addr: SocketAddr) -> bool {
+        self.users.contains(&addr)
+    }
+
+    pub(crate) fn is_fellow(&self, addr: SocketAddr) -> bool {
+        self.fellows.contains(&addr)
+    }
+
     pub(crate) fn add_fellow(&mut self, addr: SocketAddr) {
         self.fellows.insert(addr);
     }
@@ -164,6 +177,9 @@ impl KeySearch {
             self.responder = Some(from);
         }
         self.has_met_changed_keys |= response.has_changed_keys;
+        if self.users.len() < RESPONDERS_MAX {
+            self.users.insert(from);
+        }
         if self.responders.len() < RESPONDERS_MAX {
             let known = self.responders.entry(from).or_default();
             known.is_from_join |= response.is_from_join || self.join.contains(&from);

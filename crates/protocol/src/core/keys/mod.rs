@@ -30,7 +30,7 @@ use crate::model::{
 use crate::wire::Frame;
 use crate::wire::frame::Digest;
 use crate::wire::keyring::SharedKeyring;
-use file_rotation::{FileRotation, RotationEvidence, RotationObstacle, RotationStep};
+use file_rotation::{FileRotation, RotationEvidence, RotationObstacle, RotationStep, SilentHost};
 use history::KeyHistory;
 use key_search::KeySearch;
 use keyring::Keyring;
@@ -145,6 +145,39 @@ impl Keys {
         records.any(|node| MigrationNotice::is_replacement(&node, &own, key))
     }
 
+    /// Whether the host at `addr` is known to use the keys of the unrelated key file, as a reinstalled member does.
+    pub(crate) fn has_seen_file_at(&self, addr: SocketAddr) -> bool {
+        self.key_search.as_ref().is_some_and(|search| search.has_responded(addr))
+    }
+
+    /// Whether `addr` is that of a member that was live when this agent last stopped.
+    pub(crate) fn was_fellow(&self, addr: SocketAddr) -> bool {
+        self.key_search.as_ref().is_some_and(|search| search.is_fellow(addr))
+    }
+
+    /// The hosts that a switch to the key file would lock out. One that has the file follows the switch when it returns.
+    fn silent_hosts(
+        &self,
+        unknown: &[SocketAddr],
+        cluster: KeyEvidence<'_>,
+        now: Instant,
+    ) -> Vec<SilentHost> {
+        let Some(rotation) = &self.file_rotation else { return Vec::new() };
+        let (peers, mut hosts) = (cluster.members.peers(), Vec::new());
+        for (key, peer) in peers.failed() {
+            let node = cluster.catalog.node_record(key);
+            let has_file = node.as_ref().is_some_and(|node| rotation.is_offered_by(node));
+            if !has_file && !peers.is_live_at(peer.addr) && !self.has_seen_file_at(peer.addr) {
+                let name = node.map_or_else(|| peer.addr.to_string(), |node| node.name.to_string());
+                hosts.push(SilentHost { name, silent_for: peer.in_state_for(now) });
+            }
+        }
+        for addr in unknown.iter().filter(|addr| !self.has_seen_file_at(**addr)) {
+            hosts.push(SilentHost { name: addr.to_string(), silent_for: now.since(rotation.began()) });
+        }
+        hosts
+    }
+
     // ---- commands
 
     pub(crate) fn set_history(&mut self, history: KeyHistory) {
@@ -233,8 +266,16 @@ impl Keys {
     }
 
     /// Takes the next step of the rotation to the key file, if it is safe. `absent` counts the hosts that may be the rest of
-    /// the cluster, and is `None` without the cluster's catalog.
-    pub(crate) fn review_file(&mut self, absent: Option<usize>, cluster: KeyEvidence<'_>, cx: &mut Cx) {
+    /// the cluster, and is `None` without the cluster's catalog. `unknown` are the silent addresses of former members of which
+    /// no agent remembers when they failed.
+    pub(crate) fn review_file(
+        &mut self,
+        absent: Option<usize>,
+        unknown: &[SocketAddr],
+        cluster: KeyEvidence<'_>,
+        cx: &mut Cx,
+    ) {
+        let silent = self.silent_hosts(unknown, cluster, cx.now);
         let (Some(rotation), Some(search), Some(sealing)) =
             (&mut self.file_rotation, &self.key_search, &mut self.sealing)
         else {
@@ -244,7 +285,7 @@ impl Keys {
             other_members(cluster, cx).into_iter().map(|key| cluster.catalog.node_record(key)).collect();
         let absent = absent.filter(|_| self.transition.is_none() && !search.may_switch());
         let (before, file) = (rotation.step(), search.keys().to_vec());
-        rotation.review(&RotationEvidence { records, absent }, cx.now);
+        rotation.review(&RotationEvidence { records, absent, silent }, cx.now);
         let (old, new) = (sealing.ring().primary().id(), file[0].id());
         match rotation.step() {
             unchanged if unchanged == before => return,

@@ -8,6 +8,7 @@ use super::{CatalogBootstrap, Ending, Lifecycle, LowerParts, SearchInput, end_si
 use crate::core::context::Cx;
 use crate::core::dissemination::NewRumour;
 use crate::core::event::Event;
+use crate::core::keys::file_rotation::SILENCE_MAX;
 use crate::core::keys::{KeyEvidence, KeySearchRound, Keys, is_key_search};
 use crate::core::members::{MemberList, Peers};
 use crate::core::transport::JoinSender;
@@ -235,7 +236,12 @@ impl Lifecycle {
         let is_other = |addr: &SocketAddr| *addr != cx.own.addr();
         let join: Vec<SocketAddr> = self.join.given().chain(self.printed.sample()).filter(is_other).collect();
         let live = lower.members.iter(cx).filter(|member| member.status.is_live());
-        let members: Vec<SocketAddr> = live.map(|member| member.addr).filter(is_other).collect();
+        let mut members: BTreeSet<SocketAddr> = live.map(|member| member.addr).filter(is_other).collect();
+        for (_, peer) in lower.members.peers().failed() {
+            if peer.in_state_for(cx.now) < SILENCE_MAX && !lower.keys.has_seen_file_at(peer.addr) {
+                members.insert(peer.addr);
+            }
+        }
         let joins_members = members.iter().any(|addr| join.contains(addr) || self.printed.contains(*addr));
         let failed = healing::failed_by_recency(lower.members.peers(), cx.now);
         let others = self.address_book(lower.members.peers(), cx);
@@ -252,11 +258,15 @@ impl Lifecycle {
         let known: BTreeSet<SocketAddr> = peers.iter().map(|(_, peer)| peer.addr).collect();
         let silent = self.join.addresses().chain(self.join.forgotten());
         let silent = silent.filter(|addr| !known.contains(addr) && !self.join.has_answered(*addr));
+        let mut silent: Vec<SocketAddr> = silent.filter(|addr| *addr != cx.own.addr()).collect();
         // A host that was shut down has left, and returns with the old key.
         let gone = peers.iter().filter(|(_, peer)| !peer.state.is_live() && !peers.is_live_at(peer.addr));
-        let absent = gone.count() + silent.filter(|addr| *addr != cx.own.addr()).count();
+        let absent = gone.count() + silent.len();
+        // Many a `join` lists a host that was retired long ago, and that must not delay every switch.
+        let given: BTreeSet<SocketAddr> = self.join.given().collect();
+        silent.retain(|addr| !given.contains(addr) || lower.keys.was_fellow(*addr));
         let cluster = KeyEvidence { members: lower.members, catalog: lower.replica.catalog() };
-        lower.keys.review_file(self.bootstrap.state().is_confirmed().then_some(absent), cluster, cx);
+        lower.keys.review_file(self.bootstrap.state().is_confirmed().then_some(absent), &silent, cluster, cx);
     }
 
     // ---- this node's requests
