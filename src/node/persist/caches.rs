@@ -43,9 +43,9 @@ impl CachedRows for VanishedServices {
 
     fn from_rows(rows: Vec<Self::Row>) -> Self {
         let entry = |(name, since_unix_ms, reason): Self::Row| {
-            (name.to_lowercase().into(), VanishedService { name, since_unix_ms, reason })
+            (Arc::<str>::from(name.to_lowercase()), VanishedService { name, since_unix_ms, reason })
         };
-        Self::new(rows.into_iter().map(entry).collect())
+        rows.into_iter().map(entry).collect()
     }
 
     fn to_rows(&self) -> Vec<Self::Row> {
@@ -53,7 +53,7 @@ impl CachedRows for VanishedServices {
     }
 
     fn is_same(&self, other: &Self) -> bool {
-        Self::ptr_eq(self, other)
+        self.ptr_eq(other)
     }
 }
 
@@ -64,9 +64,9 @@ impl CachedRows for LostPrimaries {
 
     fn from_rows(rows: Vec<Self::Row>) -> Self {
         let entry = |(name, since_unix_ms, priority): Self::Row| {
-            (name.into(), LostPrimary { priority, since_unix_ms })
+            (Arc::<str>::from(name), LostPrimary { priority, since_unix_ms })
         };
-        Self::new(rows.into_iter().map(entry).collect())
+        rows.into_iter().map(entry).collect()
     }
 
     fn to_rows(&self) -> Vec<Self::Row> {
@@ -74,7 +74,7 @@ impl CachedRows for LostPrimaries {
     }
 
     fn is_same(&self, other: &Self) -> bool {
-        Self::ptr_eq(self, other)
+        self.ptr_eq(other)
     }
 }
 
@@ -88,11 +88,11 @@ impl CachedRows for ServiceShortfalls {
         let entry = |(name, needed, lists): Self::Row| {
             let [crashes, settled] = lists.map(|list| list.into_iter().map(crash).collect());
             (
-                name.into(),
+                Arc::<str>::from(name),
                 Arc::new(ServiceShortfall { needed, crashes, settled, ..ServiceShortfall::default() }),
             )
         };
-        Self::new(rows.into_iter().map(entry).collect())
+        rows.into_iter().map(entry).collect()
     }
 
     fn to_rows(&self) -> Vec<Self::Row> {
@@ -104,7 +104,7 @@ impl CachedRows for ServiceShortfalls {
     }
 
     fn is_same(&self, other: &Self) -> bool {
-        Self::ptr_eq(self, other)
+        self.ptr_eq(other)
     }
 }
 
@@ -215,9 +215,7 @@ impl ServiceHealthFiles {
             shortfalls: CacheFile::open(dir, cluster, runtime),
         };
         builder.restore_vanished(files.vanished.content().values().cloned());
-        builder.restore_lost_primaries(
-            Arc::unwrap_or_clone(files.lost_primaries.content()).into_iter().collect(),
-        );
+        builder.restore_lost_primaries(files.lost_primaries.content());
         builder.restore_shortfalls(files.shortfalls.content());
         builder.restore_outages(files.outages.content());
         files

@@ -32,9 +32,7 @@ pub fn frame(kind: u8, body: &[u8]) {
     if let Ok(report) = codec::decode::<PortReport>(body) {
         assert_eq!(codec::decode(&codec::encode(&report)), Ok(report));
     }
-    for crash in [None, Some(crate::model::CrashCause::Signal(9))] {
-        assert_eq!(crash_list::cause_of(&crash_list::updated(body, "web", crash), "web"), crash);
-    }
+    assert_eq!(crash_list::cause_of(body, "web").is_some(), crash_list::causes(body)("web").is_some());
     if body.len() <= BODY_BYTES_MAX
         && let Ok(Some(frame)) = Frame::decode(kind, body)
     {

@@ -123,7 +123,7 @@ impl Mirror {
             EntryKey::Unknown(REMOTE_DRAIN_KIND, _) => self.follow_drains(agent),
             EntryKey::Unknown(crash_list::CRASH_LIST_KIND, _) => {
                 let list = found.and_then(|(_, _, entry)| entry.raw_body()).unwrap_or_default();
-                self.builder.note_late_crashes(owner, &|id| crash_list::cause_of(list, id));
+                self.builder.note_late_crashes(owner, &crash_list::causes(list));
             }
             EntryKey::Unknown(..) => {
                 if let Some(id) = large::service_of(key) {

@@ -8,13 +8,14 @@
 use super::table::{Check, Folded, Instance, Node};
 use super::{ServiceShortfall, View};
 use crate::model::{CrashReport, Health, HealthReport, ServiceHealth, WriterReport};
-use std::collections::BTreeMap;
+use imbl::OrdMap;
 use std::fmt;
-use std::sync::Arc;
 
 /// How long a service counts as vanished, in milliseconds. That is long enough to page somebody, and short enough that a retired
 /// service needs no cleanup.
 pub const VANISHED_FOR_MS: u64 = 3_600_000;
+/// The number of vanished services, and of lost primaries. It is what one node can register by default. Further ones replace the oldest.
+pub(super) const VANISHED_MAX: usize = 50_000;
 /// The first word of the reason with which `docs/autoscaling.md` drains a host that is about to be deleted. Apart from that word,
 /// peers see the same events as for the reboot of a drained host.
 const SCALE_IN_REASON: &str = "scale-in";
@@ -211,7 +212,7 @@ pub struct VanishedService {
 }
 
 /// The vanished services by their lower-case names. A clone shares its memory until they change.
-pub type VanishedServices = Arc<BTreeMap<Folded, VanishedService>>;
+pub type VanishedServices = OrdMap<Folded, VanishedService>;
 
 /// A service's last primary, which is gone without a deregistration. Its priority is lower than any that is registered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -223,7 +224,7 @@ pub struct LostPrimary {
 }
 
 /// The lost primaries by the lower-case names of their services. A clone shares its memory until they change.
-pub type LostPrimaries = Arc<BTreeMap<Folded, LostPrimary>>;
+pub type LostPrimaries = OrdMap<Folded, LostPrimary>;
 
 impl View {
     /// `None` if this agent has seen none since it started. It outlasts the writer's host, because its server may too.
@@ -283,12 +284,15 @@ impl View {
     /// [`Self::health`] with its reason.
     pub fn health_report(&self, name: &str) -> Option<HealthReport> {
         let (health, since_unix_ms) = self.health(name)?;
-        let crashes =
-            self.shortfalls.get(&*super::folded(name)).map(|known| known.reports()).unwrap_or_default();
+        let shortfall = self.shortfalls.get(&*super::folded(name));
+        let crashes = shortfall.map(|known| known.reports()).unwrap_or_default();
+        let unnamed =
+            |service: &StandingCounts| shortfall.map_or(0, |known| known.unnamed(service.established));
         let (service, reason, counts) = match self.service(name) {
             Some(service) => (
                 service.name.to_string(),
-                self.explain_health(name, health, &service.standings) + &crash_clauses(&crashes),
+                self.explain_health(name, health, &service.standings)
+                    + &crash_clauses(&crashes, unnamed(&service.standings)),
                 service.standings.clone(),
             ),
             None => {
@@ -420,16 +424,16 @@ impl View {
     }
 }
 
-/// Names the latest crashes.
-fn crash_clauses(crashes: &[CrashReport]) -> String {
+/// Names the latest crashes, and counts all, including those that are `unnamed`.
+fn crash_clauses(crashes: &[CrashReport], unnamed: usize) -> String {
     let (earlier, named) = crashes.split_at(crashes.len().saturating_sub(NAMED_MAX));
     let clause = |CrashReport { node, id, cause, .. }: &CrashReport| format!("{id} on {node} {cause}");
     let mut clauses: Vec<String> = named.iter().map(clause).collect();
-    clauses.extend((!earlier.is_empty()).then(|| format!("and {} more", earlier.len())));
+    clauses.extend((!earlier.is_empty()).then(|| format!("and {} more", earlier.len() + unnamed)));
     if clauses.is_empty() {
         String::new()
     } else {
-        format!("; {} crashed: {}", crashes.len(), clauses.join(", "))
+        format!("; {} crashed: {}", crashes.len() + unnamed, clauses.join(", "))
     }
 }
 

@@ -8,6 +8,7 @@ mod aliases;
 mod capacity;
 mod check_outputs;
 mod checks;
+mod crash_log;
 pub(crate) mod limits;
 mod listeners;
 mod other_entries;
@@ -28,15 +29,19 @@ use crate::model::{
     CheckId, CheckStatus, EntryKey, HolderCommand, HolderError, InstanceId, Instant, LocalCommand,
     LocalError, LocalState, NodeKey,
 };
+use crate::wire::crash_list;
 use aliases::Changed;
+use bytes::Bytes;
 use check_outputs::RUMOURS_MAX;
 use checks::DueCheck;
+use crash_log::CrashLog;
 use registrations::Registrations;
 use std::time::Duration;
 
 /// This host's registrations.
 pub(crate) struct LocalRegistry {
     registrations: Registrations,
+    crashes: CrashLog,
 }
 
 /// The result of a check run; see [`Event::CheckDue`].
@@ -104,7 +109,8 @@ pub(crate) fn dry_run_holder(
 impl LocalRegistry {
     pub(crate) fn new(state: LocalState, cx: &Cx) -> Self {
         // It draws from a copy, so that the agent's other random choices do not depend on it.
-        Self { registrations: Registrations::new(cx.own.key(), state, cx.rng.clone()) }
+        let registrations = Registrations::new(cx.own.key(), state, cx.rng.clone());
+        Self { registrations, crashes: CrashLog::default() }
     }
 
     pub(crate) const fn state(&self) -> &LocalState {
@@ -141,8 +147,16 @@ impl LocalRegistry {
         // disk.
         let mut is_news = changes.has_new_facts;
         for key in changes.entries {
-            if let EntryKey::Service(id) = &key {
-                publication::update_crash_list(id, changes.crashed.get(id).copied(), table, cx);
+            // The list comes first, so that a reader of any prefix of the writes knows why an instance is gone.
+            if let EntryKey::Service(id) = &key
+                && let Some(list) = self.crashes.update(
+                    id,
+                    changes.crashed.get(id).copied(),
+                    cx.config.max_record_bytes,
+                    cx.now,
+                )
+            {
+                table.tell(crash_list::key(), (!list.is_empty()).then(|| Bytes::from(list)), cx);
             }
             is_news |= self.publish_with_drain(&key, table, cx);
             if let EntryKey::Check(id) = &key {

@@ -12,7 +12,7 @@ use crate::model::{
     shareable_output, shorten_output, without_passwords,
 };
 use crate::wire::large::{self, Split};
-use crate::wire::{crash_list, record, signature};
+use crate::wire::{record, signature};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -204,20 +204,6 @@ impl LocalRegistry {
             record.output = known.output;
         }
         record
-    }
-}
-
-/// Call this before the instance is written or deleted, so that a reader of any prefix of the writes knows why.
-pub(super) fn update_crash_list(
-    id: &InstanceId,
-    crash: Option<crate::model::CrashCause>,
-    table: &mut OwnTable<'_>,
-    cx: &mut Cx,
-) {
-    let known = table.catalog().bytes(cx.own.key(), &crash_list::key()).unwrap_or_default();
-    if crash_list::cause_of(known, id.as_str()) != crash {
-        let body = crash_list::updated(known, id.as_str(), crash);
-        table.tell(crash_list::key(), if body.is_empty() { None } else { Some(Bytes::from(body)) }, cx);
     }
 }
 

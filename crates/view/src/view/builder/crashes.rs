@@ -2,22 +2,18 @@
 
 use super::ViewBuilder;
 use crate::model::{CrashCause, CrashReport, Health, NodeName};
-use crate::view::table::{Check, Folded, Instance, fold};
+use crate::view::crashes::CRASHES_MAX;
+use crate::view::health::VANISHED_MAX;
+use crate::view::table::{Check, Folded, fold};
 use crate::view::touched::Touched;
 use crate::view::{ServiceShortfall, ServiceShortfalls, View};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A further service replaces the one whose last crash is the oldest.
-const SERVICES_MAX: usize = 1_000;
-/// Crashes and stops of one service. A further one replaces the oldest.
-const CRASHES_MAX: usize = 64;
-/// The old and the new version of a deployment run side by side for at most this long.
-const OVERLAP_MS: u64 = 120_000;
+/// The [size](ServiceShortfall::size) of all shortfalls together. Beyond it, the services with the oldest crashes are forgotten.
+const TOTAL_SIZE_MAX: usize = 4 * VANISHED_MAX;
 /// See [`ServiceShortfall::recent`].
 const RECENT_MS: u64 = 300_000;
-/// Further hosts and services are not tracked, so the failure of a new version there counts as a crash.
-const TURNOVERS_MAX: usize = 4_096;
 
 /// An instance has ceased to run.
 #[derive(Debug)]
@@ -34,54 +30,10 @@ pub(super) enum EndKind {
     /// It was taken for a stop at first.
     LateCrash(CrashCause),
     Stop,
+    /// Its heartbeats have stopped after a new version took its place.
+    Replaced,
     /// Somebody has deregistered an instance that was not established.
     CleanUp,
-}
-
-/// How the instances of one service on one host have changed within [`OVERLAP_MS`].
-#[derive(Debug, Default)]
-struct HostTurnover {
-    /// Registrations minus removals.
-    balance: i32,
-    newest: String,
-    changed_ms: u64,
-}
-
-/// Tells a new version that fails alongside the old one from a crash that costs capacity.
-#[derive(Debug, Default)]
-pub(super) struct RecentTurnover(BTreeMap<(Folded, Folded), HostTurnover>);
-
-impl RecentTurnover {
-    pub(super) fn note_added(&mut self, service: &Folded, instance: &Instance, now_ms: u64) {
-        if let Some(turnover) = self.at(service, instance, now_ms) {
-            turnover.balance += 1;
-            instance.record.id().clone_into(&mut turnover.newest);
-        }
-    }
-
-    /// Returns whether the instance was a recent addition to its host, rather than a restart.
-    pub(super) fn note_removed(&mut self, service: &Folded, instance: &Instance, now_ms: u64) -> bool {
-        let Some(turnover) = self.at(service, instance, now_ms) else { return false };
-        turnover.balance -= 1;
-        turnover.balance >= 0 && turnover.newest == instance.record.id()
-    }
-
-    fn at(&mut self, service: &Folded, instance: &Instance, now_ms: u64) -> Option<&mut HostTurnover> {
-        let key = (Folded::clone(service), Folded::clone(&instance.node));
-        if self.0.len() >= TURNOVERS_MAX && !self.0.contains_key(&key) {
-            return None;
-        }
-        let turnover = self.0.entry(key).or_default();
-        if turnover.changed_ms.abs_diff(now_ms) >= OVERLAP_MS {
-            *turnover = HostTurnover::default();
-        }
-        turnover.changed_ms = now_ms;
-        Some(turnover)
-    }
-
-    pub(super) fn expire(&mut self, now_ms: u64) {
-        self.0.retain(|_, turnover| turnover.changed_ms.abs_diff(now_ms) < OVERLAP_MS);
-    }
 }
 
 fn push_bounded<T>(list: &mut Vec<T>, item: T) {
@@ -106,7 +58,10 @@ impl View {
     /// Ends the crashes that are replaced by now.
     fn settle(&self, service: &str, shortfall: &mut ServiceShortfall) {
         let stops = shortfall.stops.len();
-        shortfall.stops.retain(|(node, left)| self.established_on(node, service) <= *left);
+        let mut counts: BTreeMap<Folded, usize> = BTreeMap::new();
+        shortfall.stops.retain(|(node, left)| {
+            *counts.entry(Folded::clone(node)).or_insert_with(|| self.established_on(node, service)) <= *left
+        });
         shortfall.needed += (stops - shortfall.stops.len()) as u32;
         let instance_of = |crash: &CrashReport| {
             let node = self.node(&crash.node)?;
@@ -114,10 +69,12 @@ impl View {
         };
         let is_back =
             |crash: &CrashReport| instance_of(crash).is_some_and(|(_, instance)| instance.is_established());
-        while shortfall.crashes.len() > shortfall.needed.saturating_sub(self.established(service)) as usize {
-            let replaced = shortfall.crashes.remove(shortfall.crashes.iter().position(is_back).unwrap_or(0));
-            push_bounded(&mut shortfall.settled, replaced);
-        }
+        let missing = shortfall.needed.saturating_sub(self.established(service)) as usize;
+        let excess = shortfall.crashes.len().saturating_sub(missing);
+        let mut replaced: Vec<_> =
+            shortfall.crashes.extract_if(.., |crash| is_back(crash)).take(excess).collect();
+        replaced.extend(shortfall.crashes.drain(..excess - replaced.len()));
+        replaced.into_iter().for_each(|crash| push_bounded(&mut shortfall.settled, crash));
         if self.catalog_state().is_ready() {
             shortfall.settled.retain(|crash| {
                 instance_of(crash).is_some_and(|(node, instance)| {
@@ -148,74 +105,69 @@ impl ViewBuilder {
         recounted: &[Folded],
         published: &View,
     ) {
-        let mut changed: BTreeSet<Folded> =
-            recounted.iter().filter(|name| self.next.shortfalls.contains_key(*name)).cloned().collect();
-        for InstanceEnd { service, node, id, kind } in ends {
-            let is_crash = matches!(kind, EndKind::Crash(_) | EndKind::LateCrash(_));
-            let known = self.next.shortfalls.get(&service).map(|known| ServiceShortfall::clone(known));
-            let Some(mut shortfall) = known.or(is_crash.then(ServiceShortfall::default)) else { continue };
+        let known =
+            |name: &Folded| self.next.shortfalls.get(name).map(|known| ServiceShortfall::clone(known));
+        let mut changed: BTreeMap<Folded, ServiceShortfall> =
+            recounted.iter().filter_map(|name| Some((Folded::clone(name), known(name)?))).collect();
+        let has_ends = !ends.is_empty();
+        for end in ends {
+            if !changed.contains_key(&end.service) {
+                let opens = !matches!(end.kind, EndKind::Stop | EndKind::CleanUp);
+                let Some(shortfall) = known(&end.service).or(opens.then(ServiceShortfall::default)) else {
+                    continue;
+                };
+                changed.insert(Folded::clone(&end.service), shortfall);
+            }
+            let shortfall = changed.get_mut(&end.service).expect("it was just inserted");
             if shortfall.crashes.is_empty() {
-                (shortfall.needed, shortfall.stops) = (published.established(&service), Vec::new());
+                (shortfall.needed, shortfall.stops) = (published.established(&end.service), Vec::new());
             }
-            let (host, since_unix_ms) = (fold(node.as_str()), self.unix_ms);
-            match kind {
-                EndKind::Crash(cause) | EndKind::LateCrash(cause) => {
-                    if kind == EndKind::LateCrash(cause) {
-                        shortfall.needed += 1;
-                        let stop = shortfall.stops.iter().rposition(|(stopped, _)| *stopped == host);
-                        stop.into_iter().for_each(|position| drop(shortfall.stops.remove(position)));
-                    }
-                    let crash =
-                        CrashReport { node: node.to_string(), id, cause: cause.to_string(), since_unix_ms };
-                    shortfall
-                        .crashes
-                        .retain(|earlier| (&earlier.node, &earlier.id) != (&crash.node, &crash.id));
-                    push_bounded(&mut shortfall.recent, crash.clone());
-                    push_bounded(&mut shortfall.crashes, crash);
-                    for (_, left) in shortfall.stops.iter_mut().filter(|(stopped, _)| *stopped == host) {
-                        *left = left.saturating_sub(1);
-                    }
-                }
-                EndKind::Stop => {
-                    shortfall.needed = shortfall.needed.saturating_sub(1);
-                    let left = self.next.established_on(&host, &service);
-                    push_bounded(&mut shortfall.stops, (host, left));
-                }
-                EndKind::CleanUp => {
-                    shortfall.end_where(|crash| crash.node == node.as_str() && crash.id == id)
-                }
-            }
-            self.set_shortfall(&service, shortfall);
-            changed.insert(service);
+            shortfall.apply(end, &self.next, self.unix_ms);
         }
-        for service in changed {
-            self.edit_shortfall(&service, |_| {});
+        let has_grown = has_ends && !changed.is_empty();
+        for (service, mut shortfall) in changed {
+            self.next.settle(&service, &mut shortfall);
+            self.set_shortfall(&service, shortfall);
+        }
+        if has_grown {
+            self.limit_shortfalls();
+        }
+    }
+
+    /// Forgets a hundredth more than the excess, so that the sorting is rare.
+    fn limit_shortfalls(&mut self) {
+        let all = self.next.shortfalls.clone();
+        let mut size: usize = all.values().map(|shortfall| shortfall.size()).sum();
+        if size <= TOTAL_SIZE_MAX {
+            return;
+        }
+        let mut by_age: Vec<_> = all.iter().collect();
+        by_age.sort_by_key(|(_, shortfall)| shortfall.crashes.last().map(|crash| crash.since_unix_ms));
+        for (service, shortfall) in by_age {
+            if size <= TOTAL_SIZE_MAX - TOTAL_SIZE_MAX / 100 {
+                break;
+            }
+            size -= shortfall.size();
+            self.set_shortfall(service, ServiceShortfall::default());
         }
     }
 
     /// Ends the crashes that began at a time which `is_over` accepts for their service.
     pub(super) fn end_crashes(&mut self, is_over: impl Fn(&str, u64) -> bool) {
         let now = self.unix_ms;
-        for (service, shortfall) in Arc::clone(&self.next.shortfalls).iter() {
+        for (service, shortfall) in &self.next.shortfalls.clone() {
             let is_ended = |crash: &CrashReport| is_over(service, crash.since_unix_ms);
             let is_old = |crash: &CrashReport| crash.since_unix_ms.abs_diff(now) >= RECENT_MS;
             if shortfall.crashes.iter().chain(&shortfall.recent).any(is_ended)
                 || shortfall.recent.iter().any(is_old)
             {
-                self.edit_shortfall(service, |shortfall| {
-                    shortfall.recent.retain(|crash| !is_old(crash));
-                    shortfall.end_where(is_ended);
-                });
+                let mut shortfall = ServiceShortfall::clone(shortfall);
+                shortfall.recent.retain(|crash| !is_old(crash));
+                shortfall.end_where(is_ended);
+                self.next.settle(service, &mut shortfall);
+                self.set_shortfall(service, shortfall);
             }
         }
-    }
-
-    fn edit_shortfall(&mut self, service: &Folded, edit: impl FnOnce(&mut ServiceShortfall)) {
-        let Some(known) = self.next.shortfalls.get(service) else { return };
-        let mut shortfall = ServiceShortfall::clone(known);
-        edit(&mut shortfall);
-        self.next.settle(service, &mut shortfall);
-        self.set_shortfall(service, shortfall);
     }
 
     fn set_shortfall(&mut self, service: &Folded, shortfall: ServiceShortfall) {
@@ -224,18 +176,10 @@ impl ViewBuilder {
         if self.next.shortfalls.get(service).map(|known| &**known) == (!is_over).then_some(&shortfall) {
             return;
         }
-        let all = Arc::make_mut(&mut self.next.shortfalls);
         if is_over {
-            all.remove(service);
+            self.next.shortfalls.remove(service);
         } else {
-            all.insert(Folded::clone(service), Arc::new(shortfall));
-        }
-        let last_crash =
-            |shortfall: &ServiceShortfall| shortfall.crashes.last().map(|crash| crash.since_unix_ms);
-        if all.len() > SERVICES_MAX
-            && let Some((oldest, _)) = all.iter().min_by_key(|(_, shortfall)| last_crash(shortfall))
-        {
-            all.remove(&oldest.clone());
+            self.next.shortfalls.insert(Folded::clone(service), Arc::new(shortfall));
         }
         self.touched.insert(Touched::Service(Folded::clone(service)));
         let stamp = self.stamp();
@@ -246,6 +190,45 @@ impl ViewBuilder {
 }
 
 impl ServiceShortfall {
+    /// `view` no longer counts the instance that has ended.
+    fn apply(&mut self, InstanceEnd { service, node, id, kind }: InstanceEnd, view: &View, now_ms: u64) {
+        let host = fold(node.as_str());
+        let report = |cause: CrashCause| CrashReport {
+            node: node.to_string(),
+            id: id.clone(),
+            cause: cause.to_string(),
+            since_unix_ms: now_ms,
+        };
+        let is_same = |crash: &CrashReport| crash.id == id && crash.node == node.as_str();
+        match kind {
+            EndKind::Crash(cause) | EndKind::LateCrash(cause) => {
+                if kind == EndKind::LateCrash(cause) {
+                    self.needed += 1;
+                    let stop = self.stops.iter().rposition(|(stopped, _)| *stopped == host);
+                    stop.into_iter().for_each(|position| drop(self.stops.remove(position)));
+                }
+                self.crashes.retain(|earlier| !is_same(earlier));
+                push_bounded(&mut self.recent, report(cause));
+                push_bounded(&mut self.crashes, report(cause));
+                for (_, left) in self.stops.iter_mut().filter(|(stopped, _)| *stopped == host) {
+                    *left = left.saturating_sub(1);
+                }
+            }
+            EndKind::Stop | EndKind::Replaced => {
+                if kind == EndKind::Replaced {
+                    self.settled.retain(|earlier| !is_same(earlier));
+                    push_bounded(&mut self.settled, report(CrashCause::NoHeartbeat));
+                }
+                if !self.crashes.is_empty() {
+                    self.needed = self.needed.saturating_sub(1);
+                    let left = view.established_on(&host, &service);
+                    push_bounded(&mut self.stops, (host, left));
+                }
+            }
+            EndKind::CleanUp => self.end_where(is_same),
+        }
+    }
+
     /// Ends these crashes, and needs no replacement for them.
     fn end_where(&mut self, is_ended: impl Fn(&CrashReport) -> bool) {
         self.recent.retain(|crash| !is_ended(crash));

@@ -6,6 +6,8 @@ use crate::view::health::StandingCounts;
 use crate::view::table::{Folded, Instance, MemberView, Node};
 use crate::view::touched::Touched;
 use crate::view::{View, folded};
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -51,18 +53,8 @@ impl ViewBuilder {
 
     /// Updates the health of these services, and of those whose lost primary or shortfall has changed.
     pub(super) fn update_health(&mut self, mut names: Vec<Folded>, published: &View) {
-        let (old, new) = (&published.lost_primaries, &self.next.lost_primaries);
-        if !Arc::ptr_eq(old, new) {
-            names.extend(
-                old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).cloned(),
-            );
-        }
-        let (old, new) = (&published.shortfalls, &self.next.shortfalls);
-        if !Arc::ptr_eq(old, new) {
-            names.extend(
-                old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).cloned(),
-            );
-        }
+        names.extend(changed_names(&published.lost_primaries, &self.next.lost_primaries));
+        names.extend(changed_names(&published.shortfalls, &self.next.shortfalls));
         for name in names {
             let lost_priority = self.next.lost_priority(&name);
             let shortfall = self.next.shortfalls.get(&name).map(|shortfall| &**shortfall);
@@ -114,6 +106,17 @@ impl ViewBuilder {
             self.dirty = true;
         }
     }
+}
+
+fn changed_names<T: PartialEq>(
+    old: &OrdMap<Folded, T>,
+    new: &OrdMap<Folded, T>,
+) -> impl Iterator<Item = Folded> {
+    old.diff(new).map(|item| {
+        let (DiffItem::Add(name, _) | DiffItem::Remove(name, _) | DiffItem::Update { new: (name, _), .. }) =
+            item;
+        Folded::clone(name)
+    })
 }
 
 /// The instances of `node` that may have another standing in the `other` version of that node.

@@ -4,20 +4,20 @@
 //! would look like the primary. The same causes tell which removals are [crashes](super::crashes).
 
 use super::ViewBuilder;
-use super::crashes::{EndKind, InstanceEnd, RecentTurnover};
+use super::crashes::{EndKind, InstanceEnd};
+use super::late_crashes::UnexplainedRemovals;
+use super::turnover::RecentTurnover;
 use crate::model::{CrashCause, Generation, Health, InstanceId, MemberStatus, NodeKey, NodeName};
-use crate::view::health::{LostPrimaries, LostPrimary, VANISHED_FOR_MS, VanishedService, VanishedServices};
+use crate::view::health::{
+    LostPrimaries, LostPrimary, VANISHED_FOR_MS, VANISHED_MAX, VanishedService, VanishedServices,
+};
 use crate::view::table::{Check, Folded, Instance, fold};
 use crate::view::touched::Touched;
 use crate::view::{EventName, View};
-use std::collections::VecDeque;
+use imbl::OrdMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A further vanished service replaces the oldest, and so does a further lost primary.
-const VANISHED_MAX: usize = 1_000;
-/// Deregistrations that a late crash list can still turn into crashes.
-const RECENT_MAX: usize = 64;
 /// This agent may have learned that much later than the owner that a check was critical.
 const REMOVAL_SLACK: Duration = Duration::from_secs(5);
 /// Another agent may have noticed a loss that much later than the one on which it was dismissed.
@@ -52,10 +52,10 @@ impl InstanceLoss {
 }
 
 #[derive(Debug)]
-struct RemovedInstance {
-    service: Folded,
-    instance: Arc<Instance>,
-    node: NodeName,
+pub(super) struct RemovedInstance {
+    pub(super) service: Folded,
+    pub(super) instance: Arc<Instance>,
+    pub(super) node: NodeName,
     was_last: bool,
     was_drained: bool,
     /// It had just been added to its host, as a new version is.
@@ -71,18 +71,20 @@ struct RemovedInstance {
 pub(super) struct InstanceRemovals {
     /// Since the last publication. Only the next one shows whether their nodes have gone too.
     pending: Vec<RemovedInstance>,
-    /// The instances that seemed deregistered. A deletion can overtake the crash list that explains it.
-    recent: VecDeque<RemovedInstance>,
+    unexplained: UnexplainedRemovals,
     /// The instances whose heartbeats have stopped since the last publication.
     expired: Vec<InstanceEnd>,
     turnover: RecentTurnover,
 }
 
-impl InstanceRemovals {
-    fn keep_as_recent(&mut self, removed: RemovedInstance) {
-        self.recent.truncate(RECENT_MAX - 1);
-        self.recent.push_front(RemovedInstance { is_late: true, ..removed });
+/// The oldest of `losses`, if there are too many. They are a hundredth more than the excess, so that the search is rare.
+fn oldest_beyond_limit<T: Clone>(losses: &OrdMap<Folded, T>, since_ms: fn(&T) -> u64) -> Vec<Folded> {
+    if losses.len() <= VANISHED_MAX {
+        return Vec::new();
     }
+    let mut by_age: Vec<(u64, &Folded)> = losses.iter().map(|(name, loss)| (since_ms(loss), name)).collect();
+    let (oldest, ..) = by_age.select_nth_unstable(losses.len() - VANISHED_MAX + VANISHED_MAX / 100);
+    oldest.iter().map(|(_, name)| Folded::clone(name)).collect()
 }
 
 impl ViewBuilder {
@@ -92,8 +94,8 @@ impl ViewBuilder {
     }
 
     /// Keeps the lost primaries of an earlier run, by the lower-case names of their services.
-    pub fn restore_lost_primaries(&mut self, primaries: Vec<(Folded, LostPrimary)>) {
-        Arc::make_mut(&mut self.next.lost_primaries).extend(primaries.into_iter().take(VANISHED_MAX));
+    pub fn restore_lost_primaries(&mut self, primaries: impl IntoIterator<Item = (Folded, LostPrimary)>) {
+        self.next.lost_primaries.extend(primaries.into_iter().take(VANISHED_MAX));
     }
 
     /// The lost primaries of the next view.
@@ -104,7 +106,7 @@ impl ViewBuilder {
     /// Keeps the vanished services of an earlier run.
     pub fn restore_vanished(&mut self, services: impl IntoIterator<Item = VanishedService>) {
         let services = services.into_iter().take(VANISHED_MAX);
-        self.next.vanished = Arc::new(services.map(|service| (fold(&service.name), service)).collect());
+        self.next.vanished = services.map(|service| (fold(&service.name), service)).collect();
         self.touched.extend(self.next.vanished.keys().cloned().map(Touched::Service));
     }
 
@@ -154,13 +156,13 @@ impl ViewBuilder {
         owner: NodeKey,
         cause_of: &dyn Fn(&str) -> Option<CrashCause>,
     ) {
-        let Some(InstanceRemovals { pending, recent, .. }) = &mut self.removals else { return };
+        let Some(InstanceRemovals { pending, unexplained, .. }) = &mut self.removals else { return };
         let crash_of = |removed: &RemovedInstance| {
             if removed.node.key() == owner { cause_of(removed.instance.record.id()) } else { None }
         };
-        while let Some(position) = recent.iter().position(|removed| crash_of(removed).is_some()) {
-            pending.extend(recent.remove(position));
-        }
+        let late = unexplained.take_crashes(owner, cause_of);
+        // They precede the removals since the last publication.
+        pending.splice(..0, late.into_iter().map(|removed| RemovedInstance { is_late: true, ..removed }));
         for removed in pending {
             if let Some(cause) = crash_of(removed) {
                 removed.loss = Some(InstanceLoss::Crashed(cause));
@@ -178,30 +180,47 @@ impl ViewBuilder {
         self.end_losses(is_over);
     }
 
-    pub(super) fn note_addition(&mut self, service: &Folded, instance: &Instance) {
+    pub(super) fn note_addition(&mut self, owner: NodeKey, service: &Folded, instance: &Instance) {
         let Some(removals) = &mut self.removals else { return };
         // A crash list that names this ID later is about this instance.
-        removals.recent.retain(|removed| {
-            removed.instance.node != instance.node || removed.instance.record.id() != instance.record.id()
-        });
+        removals.unexplained.forget(owner, instance.record.id());
         if self.next.catalog_state().is_ready() {
             removals.turnover.note_added(service, instance, self.unix_ms);
         }
+        if instance.is_established() {
+            self.note_start(service, instance);
+        }
+    }
+
+    /// Call this when `instance` becomes established.
+    pub(super) fn note_start(&mut self, service: &Folded, instance: &Instance) {
+        let Some(removals) = self.removals.as_mut().filter(|_| self.next.catalog_state().is_ready()) else {
+            return;
+        };
+        let replaces_crash = self.next.shortfalls.get(service).is_some_and(|known| !known.crashes.is_empty());
+        removals.turnover.note_started(service, instance, replaces_crash, self.unix_ms);
     }
 
     /// Call this before the TTL of the `instance` on the node `name` is shown as expired.
     pub(super) fn note_expiry(&mut self, name: &Folded, instance: Option<&str>) {
         let (Some(removals), Some(node)) = (&mut self.removals, self.next.nodes.get(name)) else { return };
         let Some(instance) = instance.and_then(|id| node.instances.get(id)) else { return };
-        if instance.is_established() {
-            let is_drained = node.instance_health(instance) == Health::Maintenance;
-            removals.expired.push(InstanceEnd {
-                service: fold(instance.record.name()),
-                node: node.record.name.clone(),
-                id: instance.record.id().to_owned(),
-                kind: if is_drained { EndKind::Stop } else { EndKind::Crash(CrashCause::NoHeartbeat) },
-            });
+        if !instance.is_established() {
+            return;
         }
+        let service = fold(instance.record.name());
+        let is_ready =
+            |id: &str| node.instances.get(id).is_some_and(|other| node.instance_health(other).is_usable());
+        let is_replaced = removals.turnover.note_expired(&service, instance, is_ready, self.unix_ms);
+        let kind = if is_replaced {
+            EndKind::Replaced
+        } else if node.instance_health(instance) == Health::Maintenance {
+            EndKind::Stop
+        } else {
+            EndKind::Crash(CrashCause::NoHeartbeat)
+        };
+        let (node, id) = (node.record.name.clone(), instance.record.id().to_owned());
+        removals.expired.push(InstanceEnd { service, node, id, kind });
     }
 
     /// Call this before `instance` is removed.
@@ -229,7 +248,7 @@ impl ViewBuilder {
     /// Call this when a service gets its first instance.
     pub(super) fn forget_vanished(&mut self, service: &Folded) {
         if self.next.vanished.contains_key(service) {
-            Arc::make_mut(&mut self.next.vanished).remove(service);
+            self.next.vanished.remove(service);
             self.touched.insert(Touched::Service(Folded::clone(service)));
             self.stamp();
         }
@@ -247,7 +266,7 @@ impl ViewBuilder {
             let lowest = remaining.and_then(|service| service.standings.lowest_priority());
             if lowest.is_some_and(|lowest| lowest <= removed.instance.record.priority()) {
                 if loss.is_none() {
-                    removals.keep_as_recent(removed);
+                    removals.unexplained.add(removed, false, self.unix_ms);
                 }
                 continue;
             }
@@ -262,8 +281,13 @@ impl ViewBuilder {
                 self.forget_vanished(&removed.service);
                 self.forget_lost_primary(&removed.service);
             }
-            removals.recent.retain(|earlier| earlier.service != removed.service);
-            removals.keep_as_recent(removed);
+            removals.unexplained.add(removed, true, self.unix_ms);
+        }
+        for name in oldest_beyond_limit(&self.next.vanished, |service| service.since_unix_ms) {
+            self.forget_vanished(&name);
+        }
+        for name in oldest_beyond_limit(&self.next.lost_primaries, |lost| lost.since_unix_ms) {
+            self.forget_lost_primary(&name);
         }
         self.removals = Some(removals);
         self.update_shortfalls(ends, recounted, published);
@@ -304,16 +328,12 @@ impl ViewBuilder {
     }
 
     fn add_vanished(&mut self, last: &RemovedInstance, loss: InstanceLoss) {
-        if self.next.vanished.len() >= VANISHED_MAX {
-            let oldest = self.next.vanished.iter().min_by_key(|(_, service)| service.since_unix_ms);
-            oldest.map(|(name, _)| name.clone()).iter().for_each(|oldest| self.forget_vanished(oldest));
-        }
         let service = VanishedService {
             name: last.instance.record.name().to_owned(),
             since_unix_ms: self.unix_ms,
             reason: format!("{} {}", last.node, loss.describe()),
         };
-        Arc::make_mut(&mut self.next.vanished).insert(last.service.clone(), service);
+        self.next.vanished.insert(last.service.clone(), service);
         self.touched.insert(Touched::Service(last.service.clone()));
         self.stamp();
     }
@@ -323,18 +343,13 @@ impl ViewBuilder {
         if self.next.lost_primaries.get(&removed.service).is_some_and(|lost| lost.priority < priority) {
             return;
         }
-        let all = Arc::make_mut(&mut self.next.lost_primaries);
-        all.insert(removed.service.clone(), LostPrimary { priority, since_unix_ms: self.unix_ms });
-        if all.len() > VANISHED_MAX
-            && let Some((oldest, _)) = all.iter().min_by_key(|(_, lost)| lost.since_unix_ms)
-        {
-            all.remove(&oldest.clone());
-        }
+        let lost = LostPrimary { priority, since_unix_ms: self.unix_ms };
+        self.next.lost_primaries.insert(removed.service.clone(), lost);
     }
 
     pub(super) fn forget_lost_primary(&mut self, service: &Folded) {
         if self.next.lost_primaries.contains_key(service) {
-            Arc::make_mut(&mut self.next.lost_primaries).remove(service);
+            self.next.lost_primaries.remove(service);
         }
     }
 
@@ -360,14 +375,18 @@ impl ViewBuilder {
         let is_over = |_: &str, since_unix_ms: u64| since_unix_ms.abs_diff(now) >= VANISHED_FOR_MS;
         self.end_crashes(is_over);
         self.end_losses(is_over);
-        self.removals.iter_mut().for_each(|removals| removals.turnover.expire(now));
+        if let Some(removals) = &mut self.removals {
+            removals.turnover.expire(now);
+            removals.unexplained.expire(now);
+        }
     }
 
     fn end_losses(&mut self, is_over: impl Fn(&str, u64) -> bool) {
-        if self.next.lost_primaries.iter().any(|(name, lost)| is_over(name, lost.since_unix_ms)) {
-            Arc::make_mut(&mut self.next.lost_primaries)
-                .retain(|name, lost| !is_over(name, lost.since_unix_ms));
-            self.dirty = true;
+        for (name, lost) in &self.next.lost_primaries.clone() {
+            if is_over(name, lost.since_unix_ms) {
+                self.forget_lost_primary(name);
+                self.dirty = true;
+            }
         }
         let over = self.next.vanished.iter().filter(|(name, service)| is_over(name, service.since_unix_ms));
         for name in over.map(|(name, _)| name.clone()).collect::<Vec<_>>() {

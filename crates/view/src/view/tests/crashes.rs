@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::model::phrases::TTL_EXPIRED;
-use crate::model::{CrashCause, NODE_MAINTENANCE, ServiceHealth};
+use crate::model::{CrashCause, CrashReport, NODE_MAINTENANCE, ServiceHealth};
+use crate::view::crashes::CRASHES_MAX;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -56,6 +57,10 @@ impl Shop {
     fn crash(&mut self, node: &str, id: &str) {
         self.world.builder.remove_crashed(key(node), &InstanceId::new(id).unwrap(), FAILED);
         self.stop(node, id);
+    }
+
+    fn expire(&mut self, node: &str, id: &str) {
+        self.report(node, id, CheckStatus::Critical, TTL_EXPIRED);
     }
 
     fn dismiss(&mut self) {
@@ -147,13 +152,185 @@ fn killed_holder_counts_until_it_is_replaced_dismissed_or_deregistered() {
 }
 
 #[test]
-fn number_of_crashes_is_limited() {
+fn number_of_named_crashes_is_limited_but_all_are_counted() {
     let mut shop = Shop::with(&["n1"]);
-    let ids: Vec<String> = (0..70).map(|id| id.to_string()).collect();
+    let ids: Vec<String> = (0..CRASHES_MAX + 6).map(|id| id.to_string()).collect();
     ids.iter().for_each(|id| shop.start("n2", id));
     shop.wait_s(600);
+
     ids.iter().for_each(|id| shop.crash("n2", id));
-    assert_eq!(shop.crashed().len(), 64);
+
+    assert_eq!(shop.crashed().len(), CRASHES_MAX);
+    let reason = shop.world.publish().health_report("web").unwrap().reason;
+    assert!(reason.contains(&format!("; {} crashed", ids.len())), "{reason}");
+    ids.iter().for_each(|id| shop.start("n2", id));
+    assert_eq!(shop.crashed(), ["n2"], "so many crashes can hide a loop");
+    shop.wait_s(300);
+    assert_eq!(shop.crashed(), [""; 0]);
+}
+
+#[test]
+fn crashes_of_all_services_together_are_limited() {
+    let mut shop = Shop::with(&["n1", "n2"]);
+    let crash =
+        CrashReport { node: "n3".to_owned(), id: String::new(), cause: String::new(), since_unix_ms: 1 };
+    let full =
+        Arc::new(ServiceShortfall { needed: 1_000, crashes: vec![crash; 1_000], ..Default::default() });
+    let shortfalls = (0..200).map(|n| (Folded::from(n.to_string()), Arc::clone(&full)));
+    shop.world.builder.restore_shortfalls(shortfalls.collect());
+
+    shop.crash("n2", "web");
+
+    assert_eq!((shop.crashed(), shop.world.builder.shortfalls().len()), (vec!["n2".to_owned()], 198));
+}
+
+/// The deletions of one host arrive in batches, each before or after the crash list that explains it.
+#[test]
+fn incident_of_any_size_is_reported_whole() {
+    for seed in shoal_testkit::seeds(0..60) {
+        let (mut rng, mut shop) = (SmallRng::seed_from_u64(seed), Shop::with(&[]));
+        let services = [1, 3, 200][rng.random_range(0..3)];
+        let victims: Vec<(String, String)> =
+            (0..rng.random_range(200..400)).map(|n| (n.to_string(), format!("s{}", n % services))).collect();
+        let has_survivors = rng.random();
+        for (id, name) in &victims {
+            shop.world.service("n2", service_record(id, name, &[], 80));
+            if has_survivors {
+                shop.world.service("n1", service_record(name, name, &[], 80));
+            }
+        }
+        shop.wait_s(0);
+        shop.wait_s(600);
+
+        let mut listed = 0;
+        let read_list = |shop: &mut Shop, listed: usize| {
+            let cause_of = |id: &str| (id.parse::<usize>().unwrap() < listed).then_some(FAILED);
+            shop.world.builder.note_late_crashes(key("n2"), &cause_of);
+        };
+        for (position, (id, _)) in victims.iter().enumerate() {
+            if rng.random_ratio(1, 100) {
+                listed = listed.max(position + rng.random_range(0..50));
+                read_list(&mut shop, listed);
+            }
+            if position < listed {
+                shop.world.builder.remove_crashed(key("n2"), &InstanceId::new(id).unwrap(), FAILED);
+            }
+            shop.world.no_service("n2", id);
+            if rng.random_ratio(1, 4) {
+                shop.world.publish();
+            }
+        }
+        read_list(&mut shop, victims.len());
+
+        let view = shop.world.publish();
+        let expected = if has_survivors { ServiceHealth::Degraded } else { ServiceHealth::Vanished };
+        let reports = Vec::from_iter((0..services).filter_map(|n| view.health_report(&format!("s{n}"))));
+        assert_eq!(
+            reports.iter().filter(|report| report.health == expected).count(),
+            services,
+            "seed {seed}"
+        );
+        assert_eq!(
+            reports.iter().map(|report| report.crashes.len()).sum::<usize>(),
+            victims.len(),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn late_crash_does_not_revive_a_service_that_was_retired_afterwards() {
+    let mut shop = Shop::with(&["n1", "n2"]);
+    shop.stop("n1", "web");
+    shop.stop("n2", "web");
+
+    shop.world.builder.note_late_crashes(key("n1"), &|_| Some(FAILED));
+
+    shop.start("n3", "web");
+    assert_eq!(shop.crashed(), [""; 0]);
+}
+
+#[test]
+fn many_instances_in_a_crash_loop_degrade_their_service() {
+    let mut shop = Shop::with(&["n1"]);
+    let ids: Vec<String> = (0..200).map(|id| id.to_string()).collect();
+    ids.iter().for_each(|id| shop.start("n2", id));
+    shop.wait_s(600);
+    for _ in 0..3 {
+        ids.iter().for_each(|id| shop.crash("n2", id));
+        ids.iter().for_each(|id| shop.start("n2", id));
+    }
+    assert_eq!(shop.crashed().len(), 200);
+}
+
+/// Each version has the same number of workers, and its processes end without deregistering.
+#[test]
+fn deployments_are_no_crashes_but_a_further_death_is() {
+    for seed in shoal_testkit::seeds(0..200) {
+        let (mut rng, mut shop) = (SmallRng::seed_from_u64(seed), Shop::with(&["n1"]));
+        let (workers, versions) = (rng.random_range(1..4), rng.random_range(2..4));
+        // Later versions reuse the IDs of earlier ones, which are still registered.
+        let ids = |version: u32| Vec::from_iter((0..workers).map(|n| format!("{}-{n}", version % versions)));
+        let start = |shop: &mut Shop, id: &str, version| {
+            if version < versions {
+                shop.launch("n2", id);
+            }
+            shop.report("n2", id, CheckStatus::Passing, "");
+        };
+        ids(0).iter().for_each(|id| start(&mut shop, id, 0));
+        let last = rng.random_range(0..6);
+        for version in 1..=last {
+            shop.wait_s([2, 30, 600][rng.random_range(0..3)]);
+            let at_once = if rng.random() { 1 } else { workers };
+            for (old, new) in ids(version - 1).chunks(at_once).zip(ids(version).chunks(at_once)) {
+                new.iter().for_each(|id| start(&mut shop, id, version));
+                shop.wait_s(if at_once == 1 { 0 } else { rng.random_range(0..100) });
+                old.iter().for_each(|id| shop.expire("n2", id));
+                assert_eq!(shop.crashed(), [""; 0], "seed {seed}, version {version}");
+            }
+        }
+        shop.wait_s([0, 30, 600][rng.random_range(0..3)]);
+
+        shop.expire("n2", &ids(last)[rng.random_range(0..workers)]);
+
+        assert_eq!(shop.crashed(), ["n2"], "seed {seed}");
+    }
+}
+
+#[test]
+fn only_a_working_addition_on_the_same_host_excuses_a_silent_death() {
+    let changes: [fn(&mut Shop); 6] = [
+        |shop| shop.start("n3", "green"),
+        |shop| shop.launch("n2", "green"),
+        |shop| {
+            shop.start("n2", "green");
+            shop.report("n2", "green", CheckStatus::Critical, "status 500");
+        },
+        |shop| {
+            shop.start("n2", "green");
+            shop.wait_s(120);
+        },
+        |shop| {
+            shop.stop("n2", "second");
+            shop.start("n2", "second");
+        },
+        |shop| {
+            shop.crash("n2", "second");
+            shop.wait_s(600);
+            shop.start("n2", "second");
+        },
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let mut shop = Shop::with(&["n1", "n2"]);
+        shop.start("n2", "second");
+        shop.wait_s(600);
+        change(&mut shop);
+        shop.wait_s(5);
+
+        shop.expire("n2", "web");
+
+        assert_eq!(shop.crashed(), ["n2"], "change {number}");
+    }
 }
 
 /// The model counts events, whereas the view compares numbers of instances.

@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::model::{CatalogState, CrashCause, PRIORITY_KEY, SINGLE_WRITER_KEY, ServiceHealth, Silence};
+use crate::view::builder::late_crashes::UNEXPLAINED_MAX;
+use crate::view::health::VANISHED_MAX;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use std::time::Duration;
@@ -308,6 +310,10 @@ fn only_a_deregistration_ends_a_service_at_once() {
 #[test]
 fn number_of_vanished_services_is_limited() {
     let mut world = World::with_nodes(&NODES);
+    let lost = |n: usize| VanishedService { name: n.to_string(), since_unix_ms: 0, reason: String::new() };
+    world.builder.restore_vanished((1_000..VANISHED_MAX).map(lost));
+    let primary = LostPrimary { priority: 0, since_unix_ms: 0 };
+    world.builder.restore_lost_primaries((1_000..VANISHED_MAX).map(|n| (n.to_string().into(), primary)));
     (0..1_000).for_each(|n| world.service("n2", service_record(&n.to_string(), &n.to_string(), &[], 80)));
     world.service("n3", service_record("a", "web", &[], 80));
     for (at_ms, node) in [(1, "n2"), (2, "n3")] {
@@ -316,8 +322,10 @@ fn number_of_vanished_services_is_limited() {
         world.builder.set_member(member(node, MemberStatus::Left));
     }
     let view = world.publish();
-    assert_eq!((view.vanished().len(), view.health("web")), (1_000, Some((ServiceHealth::Vanished, 2))));
-    assert_eq!((view.lost_primaries.len(), view.lost_priority("web")), (1_000, Some(0)));
+    let kept = VANISHED_MAX - VANISHED_MAX / 100;
+    assert_eq!((view.vanished().len(), view.health("web")), (kept, Some((ServiceHealth::Vanished, 2))));
+    assert_eq!((view.lost_primaries.len(), view.lost_priority("web")), (kept, Some(0)));
+    assert!((0..1_000).all(|n| view.health(&n.to_string()).is_some()), "only the oldest are forgotten");
 }
 
 #[test]
@@ -338,7 +346,7 @@ fn hosts_that_came_and_went_stop_degrading_their_service() {
 #[test]
 fn late_crash_list_explains_only_the_latest_removals() {
     let mut world = World::with_nodes(&NODES);
-    for name in (0..70).map(|n| n.to_string()) {
+    for name in (0..UNEXPLAINED_MAX + 6).map(|n| n.to_string()) {
         world.service("n2", service_record(&name, &name, &[], 80));
         world.publish();
         world.no_service("n2", &name);
@@ -346,7 +354,7 @@ fn late_crash_list_explains_only_the_latest_removals() {
     world.builder.note_late_crashes(key("n3"), &|_| Some(CrashCause::Unknown));
     assert!(world.publish().vanished().is_empty());
     world.builder.note_late_crashes(key("n2"), &|id| (id != "69").then_some(CrashCause::Unknown));
-    assert_eq!(world.publish().vanished().len(), 63);
+    assert_eq!(world.publish().vanished().len(), UNEXPLAINED_MAX - 1);
     assert_eq!(
         report(&mut world, "68").unwrap(),
         "vanished: n2 lost the last instance, because its process failed"

@@ -1,0 +1,127 @@
+//! Tells a deployment from a crash that costs capacity, by how the instances of a service on one host have just changed.
+//!
+//! The old and the new version run side by side for a while, and then one of them ends. That is no crash if the new one fails. It
+//! is none either if the old one's heartbeats stop, because that is all that an agent sees of a process that SIGTERM kills without
+//! any clean-up, as it kills Python. A signal handler in each client could tell more, but a Python handler does not run during a
+//! C call, so the process would survive SIGTERM.
+
+use crate::view::table::{Folded, Instance};
+use std::collections::BTreeMap;
+
+/// The old and the new version of a deployment run side by side for at most this long.
+const OVERLAP_MS: u64 = 120_000;
+/// Instances that start closer together are the workers of one version.
+const VERSION_GAP_MS: u64 = 1_000;
+/// Further hosts and services are not tracked, so a deployment there can count as a crash.
+const TURNOVERS_MAX: usize = 4_096;
+
+/// When an instance became [established](Instance::is_established).
+#[derive(Debug, Clone, Copy)]
+struct InstanceStart {
+    at_ms: u64,
+    /// It has not taken the place of another instance yet.
+    is_spare: bool,
+}
+
+/// How the instances of one service on one host have changed within [`OVERLAP_MS`].
+#[derive(Debug, Default)]
+struct HostTurnover {
+    /// Registrations minus removals.
+    balance: i32,
+    newest: String,
+    /// By the IDs of instances that still run.
+    starts: BTreeMap<String, InstanceStart>,
+    /// Instances that have ended without a successor. As many starts are only restarts.
+    vacancies: u32,
+    changed_ms: u64,
+}
+
+impl HostTurnover {
+    /// Returns whether a newer instance for which `is_ready` holds takes the place of the instance `id`.
+    fn hand_over(&mut self, id: &str, is_ready: impl Fn(&str) -> bool, now_ms: u64) -> bool {
+        let own = self.starts.remove(id);
+        let is_newer = |start: &InstanceStart| {
+            start.at_ms.abs_diff(now_ms) < OVERLAP_MS
+                && own.is_none_or(|own| start.at_ms >= own.at_ms + VERSION_GAP_MS)
+        };
+        let spares =
+            self.starts.iter_mut().filter(|(id, start)| start.is_spare && is_newer(start) && is_ready(id));
+        if let Some((_, successor)) = spares.min_by_key(|(_, start)| start.at_ms) {
+            successor.is_spare = false;
+            return true;
+        }
+        if !own.is_some_and(|own| own.is_spare && own.at_ms.abs_diff(now_ms) < OVERLAP_MS) {
+            self.vacancies += 1;
+        }
+        false
+    }
+}
+
+/// The turnover by service and host.
+#[derive(Debug, Default)]
+pub(super) struct RecentTurnover(BTreeMap<(Folded, Folded), HostTurnover>);
+
+impl RecentTurnover {
+    pub(super) fn note_added(&mut self, service: &Folded, instance: &Instance, now_ms: u64) {
+        if let Some(turnover) = self.at(service, instance, now_ms) {
+            turnover.balance += 1;
+            instance.record.id().clone_into(&mut turnover.newest);
+        }
+    }
+
+    /// The instance has become established. One that `replaces_crash` is no new version.
+    pub(super) fn note_started(
+        &mut self,
+        service: &Folded,
+        instance: &Instance,
+        replaces_crash: bool,
+        now_ms: u64,
+    ) {
+        let Some(turnover) = self.at(service, instance, now_ms) else { return };
+        let start = InstanceStart { at_ms: now_ms, is_spare: turnover.vacancies == 0 && !replaces_crash };
+        turnover.vacancies = turnover.vacancies.saturating_sub(1);
+        turnover.starts.insert(instance.record.id().to_owned(), start);
+    }
+
+    /// The heartbeats of an established instance have stopped. Returns whether it is an old version, whose place a new one has
+    /// taken. `is_ready` says whether the instance with an ID on the same host can do so.
+    pub(super) fn note_expired(
+        &mut self,
+        service: &Folded,
+        instance: &Instance,
+        is_ready: impl Fn(&str) -> bool,
+        now_ms: u64,
+    ) -> bool {
+        self.at(service, instance, now_ms)
+            .is_some_and(|turnover| turnover.hand_over(instance.record.id(), is_ready, now_ms))
+    }
+
+    /// Returns whether the instance was a recent addition to its host, rather than a restart.
+    pub(super) fn note_removed(&mut self, service: &Folded, instance: &Instance, now_ms: u64) -> bool {
+        let Some(turnover) = self.at(service, instance, now_ms) else { return false };
+        if instance.is_established() {
+            turnover.hand_over(instance.record.id(), |_| true, now_ms);
+        } else {
+            turnover.starts.remove(instance.record.id());
+        }
+        turnover.balance -= 1;
+        turnover.balance >= 0 && turnover.newest == instance.record.id()
+    }
+
+    fn at(&mut self, service: &Folded, instance: &Instance, now_ms: u64) -> Option<&mut HostTurnover> {
+        let key = (Folded::clone(service), Folded::clone(&instance.node));
+        if self.0.len() >= TURNOVERS_MAX && !self.0.contains_key(&key) {
+            return None;
+        }
+        let turnover = self.0.entry(key).or_default();
+        if turnover.changed_ms.abs_diff(now_ms) >= OVERLAP_MS {
+            *turnover = HostTurnover::default();
+        }
+        turnover.changed_ms = now_ms;
+        Some(turnover)
+    }
+
+    pub(super) fn expire(&mut self, now_ms: u64) {
+        self.0.retain(|_, turnover| turnover.changed_ms.abs_diff(now_ms) < OVERLAP_MS);
+    }
+}
