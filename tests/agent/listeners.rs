@@ -98,6 +98,19 @@ fn check_exists_only_while_the_listener_is_gone_and_the_server_sees_no_connectio
 }
 
 #[test]
+fn many_dead_servers_are_all_withdrawn() {
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    let mut servers: Vec<Server> = (0..100).map(|n| Server::start(&format!("worker-{n}"))).collect();
+    servers.iter().for_each(|server| server.register(&agent, json!({})));
+    let _witness = watched("witness", json!({}), &agent, &place);
+
+    servers.iter_mut().for_each(Server::stop);
+
+    wait_for(&agent, &["witness"]);
+}
+
+#[test]
 fn last_primary_gets_five_seconds_to_restart() {
     let place = Place::new();
     let agent = place.start("one", &[]);

@@ -3,6 +3,7 @@
 use super::DeliveryFailure;
 use super::RunningProcess;
 use super::listeners::TcpListeners;
+use super::sock_diag::SocketDiag;
 use nix::cmsg_space;
 use nix::errno::Errno;
 use nix::libc;
@@ -169,12 +170,15 @@ pub fn has_udp_socket(port: u16) -> bool {
     !udp_sockets(|socket| socket.address.port() == port).is_empty()
 }
 
-/// Whether a program receives the datagrams for this address of the host.
-pub(crate) fn has_udp_socket_at(address: std::net::SocketAddr) -> bool {
-    let receives = |bound: std::net::SocketAddr| {
-        bound.port() == address.port() && (bound.ip().is_unspecified() || bound.ip() == address.ip())
-    };
-    !udp_sockets(|socket| receives(socket.address)).is_empty()
+/// The addresses of the UDP sockets at these ports.
+pub(crate) fn udp_addresses(ports: &BTreeSet<u16>) -> BTreeSet<SocketAddr> {
+    let is_wanted = |address: &SocketAddr| ports.contains(&address.port());
+    match SocketDiag::open().and_then(|netlink| netlink.udp_sockets()) {
+        Ok(sockets) => sockets.iter().map(|socket| socket.address).filter(is_wanted).collect(),
+        Err(_) => {
+            udp_sockets(|socket| is_wanted(&socket.address)).iter().map(|socket| socket.address).collect()
+        }
+    }
 }
 
 /// Whether a firewall rule may forward other hosts' connections to loopback.

@@ -29,6 +29,11 @@ pub struct ListeningSocket {
 }
 
 impl ListeningSocket {
+    #[cfg(test)]
+    pub(crate) const fn at(address: SocketAddr) -> Self {
+        Self { address, waiting: 0, inode: 0, is_v6_only: false }
+    }
+
     /// Whether a connection to `ip`, an address of this host, can reach it.
     pub fn serves(&self, ip: IpAddr) -> bool {
         let (bound, ip) = (self.address.ip(), ip.to_canonical());

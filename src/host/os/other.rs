@@ -58,8 +58,13 @@ pub(crate) const fn dropped_datagrams(_inode: u64) -> Option<u64> {
     None
 }
 
-pub(crate) fn has_udp_socket_at(address: std::net::SocketAddr) -> bool {
-    has_udp_socket(address.port())
+/// Only the ports are known.
+pub(crate) fn udp_addresses(ports: &BTreeSet<u16>) -> BTreeSet<SocketAddr> {
+    ports
+        .iter()
+        .filter(|port| has_udp_socket(**port))
+        .map(|port| (Ipv4Addr::UNSPECIFIED, *port).into())
+        .collect()
 }
 
 pub(crate) const fn routes_to_loopback() -> bool {

@@ -103,18 +103,31 @@ impl SocketDiag {
     pub(super) fn tcp_listeners(&self) -> io::Result<Vec<ListeningSocket>> {
         // `struct inet_diag_req`: any family, no extensions, any ends, the states, and an unused field.
         let states = 1_u32 << TCP_LISTEN;
-        self.send(
-            TCPDIAG_GETSOCK,
-            NLM_F_REQUEST | NLM_F_DUMP,
-            &[&[0; 52][..], &states.to_ne_bytes(), &[0; 4]].concat(),
-        )?;
+        self.list(TCPDIAG_GETSOCK, &[&[0; 52][..], &states.to_ne_bytes(), &[0; 4]].concat())
+    }
+
+    /// Fails if the kernel lacks the module `udp_diag`.
+    #[cfg(target_os = "linux")]
+    pub(super) fn udp_sockets(&self) -> io::Result<Vec<ListeningSocket>> {
+        let mut sockets = Vec::new();
+        for family in [nix::libc::AF_INET, nix::libc::AF_INET6] {
+            // `struct inet_diag_req_v2`: family, protocol, no extensions, all states, and any ends.
+            let query: [&[u8]; 3] =
+                [&[family as u8, nix::libc::IPPROTO_UDP as u8, 0, 0], &[0xff; 4], &[0; 48]];
+            sockets.append(&mut self.list(SOCK_DIAG_BY_FAMILY, &query.concat())?);
+        }
+        Ok(sockets)
+    }
+
+    fn list(&self, kind: u16, query: &[u8]) -> io::Result<Vec<ListeningSocket>> {
+        self.send(kind, NLM_F_REQUEST | NLM_F_DUMP, query)?;
         let (mut listeners, mut part) = (Vec::new(), vec![0; PART_BYTES_MAX]);
         loop {
             let length = (&self.0).read(&mut part)?;
             let mut rest = &part[..length];
             while !rest.is_empty() {
                 match u16::from_ne_bytes(field(rest, 4)?) {
-                    TCPDIAG_GETSOCK => listeners.push(parse_listener(rest)?),
+                    found if found == kind => listeners.push(parse_listener(rest)?),
                     // The last message has the error number, as a message about an error has.
                     NLMSG_DONE if field(rest, HEADER_BYTES)? == [0; 4] => return Ok(listeners),
                     _ => return Err(io::ErrorKind::Unsupported.into()),
@@ -180,6 +193,16 @@ mod tests {
         let addr = socket.local_addr().unwrap();
         assert_eq!(owners.of_udp(own, addr).unwrap(), own_user());
         assert_eq!(owners.of_udp(addr, own).unwrap(), None, "the order of the addresses matters");
+    }
+
+    #[test]
+    fn udp_sockets_of_both_ip_versions_are_listed() {
+        // A host may lack IPv6.
+        for socket in ["127.0.0.77", "0.0.0.0", "::1"].iter().filter_map(|ip| UdpSocket::bind((*ip, 0)).ok())
+        {
+            let listed = SocketDiag::open().unwrap().udp_sockets().unwrap();
+            assert!(listed.iter().any(|found| found.address == socket.local_addr().unwrap()), "{socket:?}");
+        }
     }
 
     #[test]

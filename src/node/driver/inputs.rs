@@ -121,7 +121,7 @@ impl Driver {
             }
             LoopInput::Moved(addr) => {
                 self.discovery.advertise(addr, agent, &self.jobs, now);
-                self.listeners.note_change(now);
+                self.listeners.follow(agent);
                 self.reporter.expedite_status(now);
             }
             LoopInput::AgentTimer { timer, stall } => {
@@ -141,7 +141,6 @@ impl Driver {
                 self.termination.handle_timeout(now);
                 self.storage.handle_timeout(agent, now);
                 self.checks.registrars.handle_timeout(agent, now);
-                self.listeners.handle_timeout(agent, &self.jobs, now);
             }
             LoopInput::MigrationDeadline => {
                 if agent.accepts_former_until().is_some() {
@@ -229,8 +228,8 @@ impl Driver {
             JobResult::EofTested(port, has_responded) => {
                 self.checks.eof_survey.handle_result(port, has_responded, agent, now)
             }
-            JobResult::Connected(id, address, result) => {
-                self.listeners.handle_result(&id, &address, result, agent, now)
+            JobResult::Listeners(verdicts) => {
+                verdicts.into_iter().for_each(|verdict| verdict.apply(agent, now))
             }
             JobResult::Evaluated(evaluated) => {
                 for event in self.jobs.filtered(evaluated, agent) {
@@ -265,7 +264,7 @@ impl Driver {
                 }
                 reporter.local_changed(agent);
                 self.storage.save_soon(now);
-                self.listeners.note_change(now);
+                self.listeners.follow(agent);
                 self.checks.registrars.expect_reports(agent.local(), now);
             }
             Event::Examined(links) => self.finish_diagnostic(&links, now),

@@ -1,27 +1,24 @@
 //! Runs work that the loop must not wait for: name resolution, join programs, port checks and the filters of user
 //! events. Each result comes back as an input.
 
-use super::listener_watch::{AdvertisedAddress, ConnectionResult};
+use super::listener_watch::ListenerVerdict;
 use super::steps::{LoopStep, Steps};
 use crate::core::{Agent, PortCheck};
 use crate::host::edge::task;
-use crate::model::{InstanceId, Port, UserEvent};
+use crate::model::{Port, UserEvent};
 use crate::node::joining::join::{ResolveJob, Resolved};
 use crate::node::joining::join_program::ProgramRun;
 use crate::node::links;
 use crate::node::net::address::JoinAddress;
 use crate::node::port_checks::{self, PortsFound};
 use crate::node::user_events::{Evaluated, PendingEventStep, PendingEvents, evaluate};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 
 /// Results that can be queued. A full channel delays only the jobs.
 const RESULTS_MAX: usize = 64;
-/// A host refuses a connection to its own address at once.
-const REFUSAL_WAIT: Duration = Duration::from_secs(1);
 
 /// The result of a job that ran outside the loop.
 pub(super) enum JobResult {
@@ -34,8 +31,8 @@ pub(super) enum JobResult {
     PortsFound(PortsFound),
     /// Whether the local server at this port has responded to EOF.
     EofTested(Port, bool),
-    /// What a connection to a local instance without a listener has found, with the first address of the instance.
-    Connected(InstanceId, AdvertisedAddress, ConnectionResult),
+    /// The listener watch has withdrawn local instances, or ended that.
+    Listeners(Vec<ListenerVerdict>),
     /// User events, each with the decision whether it is meant for this node.
     Evaluated(Vec<Evaluated>),
     /// Part of a longer job of the surrounding program.
@@ -71,6 +68,11 @@ impl BackgroundJobs {
     /// A handle for jobs of the surrounding program.
     pub(super) fn steps(&self) -> Steps {
         Steps::new(self.sender.clone())
+    }
+
+    /// For a thread that produces results by itself.
+    pub(super) fn sender(&self) -> mpsc::Sender<JobResult> {
+        self.sender.clone()
     }
 
     /// Waits for a result.
@@ -114,23 +116,6 @@ impl BackgroundJobs {
                 let _ = sender.send(JobResult::EofTested(addr.port(), has_responded)).await;
             }
         }));
-    }
-
-    /// Finds out whether the `addresses` of a local instance refuse connections. Returns false if no slot is free.
-    pub(super) fn confirm_refusal(
-        &self,
-        id: &InstanceId,
-        address: &AdvertisedAddress,
-        elsewhere: Option<IpAddr>,
-    ) -> bool {
-        let Some(slot) = port_checks::take_slot(&self.port_slots) else { return false };
-        let (id, address) = (id.clone(), address.clone());
-        self.spawn(async move {
-            let _slot = slot;
-            let result = tokio::time::timeout(REFUSAL_WAIT, address.try_to_connect(elsewhere)).await;
-            JobResult::Connected(id, address, result.unwrap_or(ConnectionResult::Unknown))
-        });
-        true
     }
 
     /// Returns a received user event if it can be published at once. Otherwise a job evaluates its filters, and

@@ -97,6 +97,7 @@ impl Driver {
     async fn run(mut self, mut program: impl NodeProgram) -> Ended {
         let mut now = self.clock.now();
         self.drain(now);
+        self.listeners.follow(&self.agent);
         let mut is_ending = false;
         let ended = loop {
             program.turned(now);
@@ -135,7 +136,6 @@ impl Driver {
             self.discovery.next_wake(),
             self.termination.next_wake(),
             self.checks.registrars.next_wake(),
-            self.listeners.next_wake(),
             (self.sweep.is_some() || self.reporter.is_verifying()).then(|| self.clock.now()),
             of_program,
         ]

@@ -160,7 +160,9 @@ impl BoundNode {
             None => EofSurvey::default(),
         };
         let watched = cache_dir.map(|dir| CacheFile::open(dir, cluster, runtime));
-        let listeners = ListenerWatch::resume(watched, has_rebooted, view.clone(), &mut agent, now);
+        let jobs = BackgroundJobs::new();
+        let listeners =
+            ListenerWatch::resume(watched, has_rebooted, view.clone(), jobs.sender(), &mut agent, clock)?;
         let publisher = Publisher::new(builder, setup.withdraw_max);
         let mut reporter = StateReporter::new(publisher, key_watch, identity.name.key(), now);
         reporter.set_clock(started_unix_ms);
@@ -204,7 +206,7 @@ impl BoundNode {
             storage,
             discovery: Discovery::new(joiner, programs, setup.addresses.advertise.is_some()),
             requesters,
-            jobs: BackgroundJobs::new(),
+            jobs,
             checks: HealthChecks::new(setup.check_rules, registrars, eof_survey, runtime.clone()),
             listeners,
             diagnostics,

@@ -34,6 +34,21 @@ struct Owned {
     ip: IpAddr,
 }
 
+impl Owned {
+    /// `None` unless it is an IP address of an interface that is up.
+    fn of(found: InterfaceAddress) -> Option<Self> {
+        let address = found.address.filter(|_| found.flags.contains(InterfaceFlags::IFF_UP))?;
+        let v4 = || address.as_sockaddr_in().map(|a| IpAddr::V4(a.ip()));
+        let ip = v4().or_else(|| address.as_sockaddr_in6().map(|a| IpAddr::V6(a.ip())))?;
+        Some(Self { interface: found.interface_name, ip })
+    }
+}
+
+/// The addresses of this host, without reading its routes. `None` if a sandbox forbids netlink.
+pub(crate) fn interface_addresses() -> Option<BTreeSet<IpAddr>> {
+    Some(getifaddrs().ok()?.filter_map(Owned::of).map(|owned| owned.ip).collect())
+}
+
 /// The addresses and default routes of this host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostNetwork {
@@ -132,12 +147,7 @@ impl HostNetwork {
         });
         let floating = floating.collect();
         let [temporary, deprecated] = os::short_lived_addresses();
-        let owned = found.into_iter().filter(|a| a.flags.contains(InterfaceFlags::IFF_UP)).filter_map(|a| {
-            let address = a.address?;
-            let v4 = || address.as_sockaddr_in().map(|a| IpAddr::V4(a.ip()));
-            let ip = v4().or_else(|| address.as_sockaddr_in6().map(|a| IpAddr::V6(a.ip())))?;
-            Some(Owned { interface: a.interface_name, ip })
-        });
+        let owned = found.into_iter().filter_map(Owned::of);
         Self {
             owned: owned.collect(),
             routed: os::default_route_interfaces(),
