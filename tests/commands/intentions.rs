@@ -159,12 +159,10 @@ fn processes_on_different_ports_are_two_instances_unless_one_is_meant() {
 /// Does nothing as a test.
 #[test]
 fn notifying_process() {
-    use std::os::linux::net::SocketAddrExt as _;
     let (Ok(message), Ok(socket)) = (std::env::var("NOTIFICATION"), std::env::var("NOTIFY_SOCKET")) else {
         return;
     };
-    let address = std::os::unix::net::SocketAddr::from_abstract_name(&socket[1..]).unwrap();
-    UnixDatagram::unbound().unwrap().send_to_addr(message.as_bytes(), &address).unwrap();
+    UnixDatagram::unbound().unwrap().send_to(message.as_bytes(), socket).unwrap();
     std::io::stdin().read_line(&mut String::new()).unwrap();
 }
 

@@ -5,11 +5,13 @@
 //! command's exit code is the result.
 //!
 //! To a supervisor, this process should look like the command itself. `tests/commands/transparency.rs` compares the two, and
-//! lists the intended differences.
+//! lists the intended differences. `tests/system/transparency` does the same with real servers.
 
 mod job;
 #[cfg(target_os = "linux")]
 mod notify;
+#[cfg(target_os = "linux")]
+mod notify_socket;
 mod signals;
 mod steps;
 
@@ -68,7 +70,13 @@ pub(in crate::cli) async fn run_command(
     let program = args.command.first().expect("a command was given").to_string_lossy().into_owned();
     // Register first, so that the command does not start if the agent refuses the registration.
     let held = Hold::start(&args, client.clone(), output).await?;
-    let mut job = match ChildJob::start(&args.command) {
+    #[cfg(target_os = "linux")]
+    let relay = notify::NotifyRelay::start(output);
+    #[cfg(target_os = "linux")]
+    let notify_socket = relay.as_ref().map(notify::NotifyRelay::variable);
+    #[cfg(not(target_os = "linux"))]
+    let notify_socket = None;
+    let mut job = match ChildJob::start(&args.command, notify_socket) {
         Ok(job) => job,
         Err(error) => {
             let (message, code) = steps::start_failure(&program, &error);
@@ -78,6 +86,10 @@ pub(in crate::cli) async fn run_command(
         }
     };
     signals.handle_ignored();
+    #[cfg(target_os = "linux")]
+    if let Some(relay) = &relay {
+        relay.relay_for(job.id());
+    }
     let (note, mut notes) = mpsc::unbounded_channel();
     let mut received = BTreeSet::new();
     let (mut phase, mut reaper) = (StopPhase::NotAsked, None);

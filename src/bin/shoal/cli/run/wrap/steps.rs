@@ -63,8 +63,8 @@ fn step(name: &str, pid: Pid) -> Option<Command> {
 }
 
 /// Starts the command in a process group of its own. The calling thread must outlive it.
-pub(super) fn spawn_command(words: &[OsString]) -> io::Result<Child> {
-    let variables = relayed_variables();
+pub(super) fn spawn_command(words: &[OsString], notify_socket: Option<OsString>) -> io::Result<Child> {
+    let variables = notify_socket.map(|socket| ("NOTIFY_SOCKET", socket));
     if let Some(mut launcher) = step(LAUNCHER, Pid::this())
         && let Ok(child) = launcher.args(words).envs(variables.clone()).spawn()
     {
@@ -72,15 +72,6 @@ pub(super) fn spawn_command(words: &[OsString]) -> io::Result<Child> {
     }
     // A chroot may lack /proc.
     Command::new(&words[0]).args(&words[1..]).envs(variables).process_group(0).spawn()
-}
-
-/// Without a relay, the command notifies systemd itself.
-fn relayed_variables() -> Option<(&'static str, String)> {
-    #[cfg(target_os = "linux")]
-    if let Ok(manager) = std::env::var("NOTIFY_SOCKET") {
-        return Some(("NOTIFY_SOCKET", super::notify::start_relay(&manager).ok()?));
-    }
-    None
 }
 
 fn launch(wrapper: Pid, program: &OsStr, arguments: &[OsString]) -> ExitCode {
