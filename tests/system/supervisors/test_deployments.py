@@ -66,6 +66,17 @@ def test_gunicorn_notifies_systemd_of_its_readiness(network, shoal):
     deploy_and_rotate(systemd, 2)
 
 
+def test_gunicorn_notifies_systemd_from_a_read_only_file_system(network, shoal):
+    systemd = Systemd(WebHost(network, shoal, GUNICORN))
+    hardening = f"ProtectSystem=strict\nPrivateDevices=yes\nReadWritePaths={HOME}\nEnvironment=TMPDIR={HOME}\n"
+    systemd.install(f"Type=notify\n{hardening}")
+
+    assert systemd.show(BLUE, "StatusText") == "Gunicorn arbiter booted"
+    assert systemd.host.shell("ls /dev/shm").startswith("shoal-notify-")
+    systemd.stop(BLUE)
+    assert systemd.host.shell("ls /dev/shm") == ""
+
+
 def test_gunicorn_serves_the_socket_of_a_socket_unit(network, shoal):
     host = WebHost(network, shoal, GUNICORN)
     systemd = Systemd(host)
