@@ -34,9 +34,9 @@ def agents(sandbox, hosts):
     return started
 
 
-def listen(host, address=""):
+def listen(host, address="", port=PORT):
     with host.inside():
-        return socket.create_server((address, PORT))
+        return socket.create_server((address, port))
 
 
 def test_loopback_address_is_returned_only_on_its_own_host(agents):
@@ -65,6 +65,23 @@ def test_server_that_listens_only_on_loopback_is_critical_unless_its_port_is_for
         poll_equal("the lookup", lambda: agents[2].instances("web"), [(hosts[1].address, PORT)])
         hold("the forwarded port stays", lambda: agents[2].instances("web") == [(hosts[1].address, PORT)], 7)
         assert "only on 127.0.0.1" in agents[2].cli("checks", "web")
+
+
+@pytest.mark.parametrize("address", ["", "127.0.0.1"], ids=["any", "loopback"])
+def test_forwarded_port_stays_although_another_program_listens_there_for_a_moment(hosts, agents, address):
+    programs.debian("nft:nftables")
+    rule = f"tcp dport {PORT} redirect to :{PORT + 1}"
+    hosts[0].run("nft", f"table ip nat {{ chain in {{ type nat hook prerouting priority -100; {rule}; }}; }}")
+    with listen(hosts[0], port=PORT + 1):
+        agents[0].cli("register", "web", str(PORT), f"--check-tcp=127.0.0.1:{PORT + 1}")
+        expected = [(hosts[0].address, PORT)]
+        poll_equal("the lookup", lambda: agents[2].instances("web"), expected)
+        hold("the instance stays", lambda: agents[2].instances("web") == expected, 1)
+
+        with listen(hosts[0], address):
+            hold("the instance stays alongside the program", lambda: agents[2].instances("web") == expected, 3)
+
+        hold("the instance stays after the program", lambda: agents[2].instances("web") == expected, 7)
 
 
 def test_own_host_name_is_watched_but_another_hosts_is_not(hosts, agents):
