@@ -27,7 +27,7 @@ const ROTATING_PAUSE: Duration = Duration::from_millis(100);
 /// The key search gets this long to find another cluster first. Hosts that move together must not bring their old one along.
 const OFFER_AFTER: Duration = Duration::from_secs(3);
 /// A host that has been silent for less than this may only be cut off or rebooting, so it still counts as a member.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(15 * 60);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(900);
 /// Members that a [`RotationObstacle`] names.
 const NAMES_MAX: usize = 5;
 
