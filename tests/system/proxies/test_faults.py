@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from system.harness import ROOT, poll, programs
+from system.harness import ROOT, Page, poll, programs
 from system.isolation.users import PYTHON, attempt_on, client, run_on
 
 pytestmark = [pytest.mark.release, pytest.mark.shipped]
@@ -32,15 +32,16 @@ DEBIAN_DEFAULTS = "defaults\n mode http\n timeout connect 5000\n timeout client 
 
 
 def nginx_configuration(age, port, upstreams):
-    guide = re.search(r"```nginx\n(location / \{.*?)```", (ROOT / "docs/rendering.md").read_text(), re.DOTALL)
-    location = guide[1] if age == "new" else "location / { proxy_pass http://web; }"
+    location, header = "location / { proxy_pass http://web; }", ""
+    if age == "new":
+        location, header = Page.read("docs/rendering.md").section("nginx").blocks("nginx")
     # The guide says to omit this line for an only instance.
     if upstreams.count("    server ") == 1:
         location = re.sub("proxy_connect_timeout .*", "", location)
     paths = " ".join(f"{kind}_temp_path tmp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     return f"""
         daemon off; user root; pid {port}.pid; events {{ }}
-        http {{ access_log off; {paths} {upstreams} server {{ listen {port}; {location} }} }}"""
+        http {{ access_log off; {paths} {header} {upstreams} server {{ listen {port}; {location} }} }}"""
 
 
 def start_proxy(host, home, kind, age):
@@ -181,7 +182,8 @@ def test_only_instance_of_a_zone_falls_back_after_one_failed_connection(start):
     results = json.loads(run_on(proxy, *TRAFFIC, "send", 50, *NEW_PORTS.values()))
     for kind, port in NEW_PORTS.items():
         assert {host for host, _ in results[str(port)]} == {"b"}, kind
-        assert max(seconds for _, seconds in results[str(port)]) < 4, kind
+        connect_timeout_s = 5 if kind.startswith("nginx") else 2
+        assert max(seconds for _, seconds in results[str(port)]) < connect_timeout_s + 2, kind
 
 
 def test_bad_request_fails_no_other_while_the_other_zone_is_unreachable(start):

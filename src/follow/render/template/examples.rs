@@ -19,8 +19,7 @@ const HAPROXY: &str = r#"(?x)^(?:
 )$"#;
 const NGINX: &str = r"(?x)^(?:
     |upstream\ [\w.-]+\ \{
-    |\x20{4}zone\ [\w.-]+\ \d+k;
-    |\x20{4}keepalive_requests\ 1;
+    |\x20{4}zone\ shoal:[\w.-]+\ \d+k;
     |\x20{4}server\ [\d.]+:\d+\ (?:weight=\d+(?:\ max_fails=0)?|down)(?:\ backup)?;
     |\x20{4}server\ \[[\da-fA-F.:]+\]:\d+\ (?:weight=\d+(?:\ max_fails=0)?|down)(?:\ backup)?;
     |\x20{4}\#\ [^\x00-\x1f\x7f]*
