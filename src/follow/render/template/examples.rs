@@ -11,6 +11,7 @@ use regex::Regex;
 const HAPROXY: &str = r#"(?x)^(?:
     |\x20{4}use_backend\ [\w.-]+\ if\ \{\ path_beg\ /(?:[^\x00-\x20"'\\\#\x7f]|\\[\x20"'\\\#]|\\x[0-9a-f]{2})*\ \}
     |backend\ [\w.-]+
+    |\x20{4}timeout\ connect\ 2s
     |\x20{4}option\ http-server-close
     |\x20{4}server\ [\w.-]+:[\w.-]+(?::spare)?\ [\w.:\[\]-]+:\d+\ weight\ \d+
         (?:\ backup|\ check\ observe\ layer4\ error-limit\ 1\ on-error\ mark-down\ rise\ 5)?
