@@ -12,6 +12,8 @@ use std::path::Path;
 const PREVIOUS_VERSIONS: &str = "0.6.";
 /// Text that only the previous release's proxy templates have.
 const OLD_TEMPLATE_MARKS: [&str; 2] = ["range((11 + best|length)", "timeout connect 700ms"];
+/// Text of the nginx template whose guide put `proxy_set_header` into each `location`.
+const OLD_NGINX_TEMPLATE_MARK: &str = "zone {{ name|ident }} ";
 /// Log targets that no line has any longer.
 const OLD_LOG_TARGETS: [&str; 18] = [
     "agent::journal",
@@ -99,13 +101,14 @@ pub fn old_template(path: &Path) -> Option<String> {
         return None;
     }
     let (_, text) = crate::node::files::read_input(path, 1 << 20).ok()?;
-    if !OLD_TEMPLATE_MARKS.iter().any(|mark| text.contains(mark)) {
+    let problem = if OLD_TEMPLATE_MARKS.iter().any(|mark| text.contains(mark)) {
+        "is from 0.6.0, and can repeat a request many times or send it to a standby"
+    } else if text.contains(OLD_NGINX_TEMPLATE_MARK) {
+        "is from 0.7.0 or earlier, and 0.7.0's lines for a `location` can let clients forge their address"
+    } else {
         return None;
-    }
-    Some(format!(
-        "template {} is from 0.6.0, and can repeat a request many times or send it to a standby; replace it as the changelog says",
-        path.display()
-    ))
+    };
+    Some(format!("template {} {problem}; replace it as the changelog says", path.display()))
 }
 
 #[cfg(test)]
@@ -156,6 +159,8 @@ mod tests {
         let old = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&old, "backend web\n    timeout connect 700ms\n").unwrap();
         assert!(old_template(old.path()).unwrap().contains("is from 0.6.0"));
+        std::fs::write(&old, "upstream web {\n    zone {{ name|ident }} 1024k;\n}\n").unwrap();
+        assert!(old_template(old.path()).unwrap().contains("is from 0.7.0"));
         for name in ["nginx-upstreams.conf.j2", "haproxy-backends.cfg.j2", "haproxy.cfg.j2"] {
             let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/examples").join(name);
             assert!(path.is_file() && old_template(&path).is_none(), "{name}");
