@@ -55,6 +55,10 @@ class Handler(BaseHTTPRequestHandler):
                 with Path(sys.argv[1]).open("a") as log:
                     print(self.command, self.path, file=log)
                 self.close_connection = True
+            case "close-silently":
+                # Like Python's own server, it obeys `Connection: close` without repeating the header. It closes late.
+                self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+                time.sleep(0.2 if self.close_connection else 0)
             case "slow":
                 # Concurrent requests then need a connection each.
                 time.sleep(0.2)

@@ -70,7 +70,8 @@ class Setup:
     def shipped(self, port: int, agent: Agent, *, is_grpc: bool) -> str:
         """The configuration of a user who follows the manual."""
         if self.template == "nginx":
-            upstream = render(agent, "nginx-upstreams.conf.j2")
+            closing = "closing = []" if is_grpc else 'closing = ["web"]'
+            upstream = render(agent, "nginx-upstreams.conf.j2", "closing = []", closing)
             site = with_closing_header(NGINX_SITES[self.site])
             return nginx_configuration(port, upstream, guide_location(), site, is_grpc=is_grpc)
         if self.template == "haproxy":

@@ -263,6 +263,10 @@ def test_grpc_calls_need_as_many_connections(module_sandbox, start, setup, insta
     assert seen == {"gRPC connections": "one for each request" if setup.is_old_nginx else "reused"}
 
 
+def test_no_request_goes_to_a_connection_that_the_instance_is_closing(pair):
+    assert [status(pair.shipped, "POST", "/close-silently") for _ in range(4)] == [200] * 4
+
+
 def count_executions(sandbox, port, method, path):
     """How often the instances receive a request whose connection they close without a response."""
     path = f"/drop/{port}/{path}"

@@ -31,28 +31,32 @@ CHANCE = 12
 DEBIAN_DEFAULTS = "defaults\n mode http\n timeout connect 5000\n timeout client 50000\n timeout server 50000\n"
 
 
-def nginx_configuration(age, port, upstreams):
+def nginx_configuration(age, port, upstreams, is_never_alone):
     location, header = "location / { proxy_pass http://web; }", ""
     if age == "new":
         location, header = Page.read("docs/rendering.md").section("nginx").blocks("nginx")
     # The guide says to omit this line for an only instance.
     if upstreams.count("    server ") == 1:
         location = re.sub("proxy_connect_timeout .*", "", location)
+    # It says to shorten the timeout for a service that always has several.
+    if is_never_alone:
+        location = re.sub("proxy_connect_timeout .*", "proxy_connect_timeout 2s;", location)
     paths = " ".join(f"{kind}_temp_path tmp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     return f"""
         daemon off; user root; pid {port}.pid; events {{ }}
         http {{ access_log off; {paths} {header} {upstreams} server {{ listen {port}; {location} }} }}"""
 
 
-def start_proxy(host, home, kind, age):
+def start_proxy(host, home, kind, age, is_never_alone):
     port = PORTS[kind, age]
     name = {"haproxy": "haproxy.cfg", "nginx": "nginx-upstreams.conf"}.get(kind.split("-")[0], "haproxy-backends.cfg")
     mode = kind.removeprefix("backends-")
     template, file = home / f"{name}.j2", home / f"{port}.conf"
-    template.write_text((TEMPLATES[age] / template.name).read_text().replace('"web": "http"', f'"web": "{mode}"'))
+    source = (TEMPLATES[age] / template.name).read_text().replace('"web": "http"', f'"web": "{mode}"')
+    template.write_text(source.replace("closing = []", 'closing = ["web"]'))
     text = run_on(host, "env", f"HTTP_PORT={port}", "shoal", "render", "--once", template, "-") + "\n"
     if kind.startswith("nginx"):
-        file.write_text(nginx_configuration(age, port, text))
+        file.write_text(nginx_configuration(age, port, text, is_never_alone))
         nginx = "nginx" if kind == "nginx" else programs.conda("nginx=1.31.1") / "sbin/nginx"
         host.run(nginx, "-p", home, "-e", "stderr", "-c", file)
         return
@@ -76,7 +80,7 @@ def start(sandbox, shoal, servers):
     """Starts the host `proxy` with all proxies, and an instance on each other host. Returns the cluster."""
     programs.debian("haproxy", "nginx:nginx-light", "curl")
 
-    def start(*names):
+    def start(*names, is_never_alone=False):
         # Zones need a caller each, or lookups would spread the proxy's requests over all of them.
         callers = ["proxy:x", *(f"idle{n}:y" for n in range(len(names) - 1))] if ":" in names[0] else ["proxy"]
         cluster = client.Sandbox([callers[0], *names, *callers[1:]], isolate=True, profile="lan", binary=shoal)
@@ -91,7 +95,7 @@ def start(sandbox, shoal, servers):
         render = ["shoal", "render", "--once", count, "-"]
         poll("all instances pass", lambda: run_on(proxy, *render) == str(len(hosts)), interval_s=0.2)
         for kind, age in PORTS:
-            start_proxy(proxy, sandbox.home, kind, age)
+            start_proxy(proxy, sandbox.home, kind, age, is_never_alone)
         urls = [f"http://127.0.0.1:{port}/" for port in PORTS.values()]
         curl = ["curl", "-fsS", "--fail-early", *urls]
         poll("all proxies respond", lambda: attempt_on(proxy, *curl)[0] == 0, interval_s=0.2)
@@ -128,7 +132,7 @@ def test_power_cut_to_one_instance_fails_no_request(start):
 
 
 def test_lossy_instance_gets_fewer_requests(start):
-    cluster = start("a", "b", "c")
+    cluster = start("a", "b", "c", is_never_alone=True)
     cluster.hosts[1].lose(0.3)
     for kind, old, new in send(cluster):
         assert new["failed"] <= old["failed"] + CHANCE, kind
