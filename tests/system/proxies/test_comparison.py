@@ -296,7 +296,7 @@ def test_requests_wait_for_a_paused_only_instance(start, hosts, observation, pau
     with ThreadPoolExecutor(3 * len(ports)) as pool:
         faults.filter_input(hosts[0], ["drop"])
         try:
-            # Before Linux 6.5, the last SYN within 5 s goes out after 3 s. It must not race with the end of the pause.
+            # nginx sends its last SYN after 3 s, which must not race with the command that ends the pause.
             time.sleep(0.5)
             requests = {port: [pool.submit(status, port) for _ in range(3)] for port in ports}
             waiting = [request for pair in pairs for request in requests[pair.plain]]

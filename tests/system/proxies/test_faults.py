@@ -186,8 +186,7 @@ def test_only_instance_of_a_zone_falls_back_after_one_failed_connection(start):
     results = json.loads(run_on(proxy, *TRAFFIC, "send", 50, *NEW_PORTS.values()))
     for kind, port in NEW_PORTS.items():
         assert {host for host, _ in results[str(port)]} == {"b"}, kind
-        connect_timeout_s = 5 if kind.startswith("nginx") else 2
-        assert max(seconds for _, seconds in results[str(port)]) < connect_timeout_s + 2, kind
+        assert max(seconds for _, seconds in results[str(port)]) < 4, kind
 
 
 def test_bad_request_fails_no_other_while_the_other_zone_is_unreachable(start):
