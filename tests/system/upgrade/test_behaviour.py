@@ -15,7 +15,7 @@ pytestmark = pytest.mark.release
 
 @pytest.fixture(scope="module")
 def releases(module_sandbox, tmp_path_factory):
-    programs.debian("python3-venv", "openssl")
+    programs.debian("python3-venv", "openssl", "go:golang-go")
     return [Release(module_sandbox, commit, tmp_path_factory.mktemp(commit)) for commit in programs.releases()]
 
 

@@ -87,7 +87,7 @@ def compare(old: Path, new: Path, seeds: list[int]) -> dict[Difference, str]:
 def read_rules(name: str) -> list[Rule]:
     """The lines of a list of differences in tests/releases."""
     path = ROOT / "tests/releases" / name
-    rules: list[Rule] = tomllib.loads(path.read_text())["differences"]
+    rules: list[Rule] = tomllib.loads(path.read_text()).get("differences", [])
     for rule in rules:
         is_valid = rule.get("reason") and rule.get("what") and rule.keys() <= {"reason", *Difference._fields}
         assert is_valid, f"{path}: {rule}: expected `what` and `reason`, and optionally `after`, `was` and `now`"
