@@ -71,9 +71,11 @@ impl View {
             |crash: &CrashReport| instance_of(crash).is_some_and(|(_, instance)| instance.is_established());
         let missing = shortfall.needed.saturating_sub(self.established(service)) as usize;
         let excess = shortfall.crashes.len().saturating_sub(missing);
+        // An instance that is back has replaced its own crash, but a full list also stands for crashes that it does not name.
+        let back_max = if shortfall.crashes.len() < CRASHES_MAX { usize::MAX } else { excess };
         let mut replaced: Vec<_> =
-            shortfall.crashes.extract_if(.., |crash| is_back(crash)).take(excess).collect();
-        replaced.extend(shortfall.crashes.drain(..excess - replaced.len()));
+            shortfall.crashes.extract_if(.., |crash| is_back(crash)).take(back_max).collect();
+        replaced.extend(shortfall.crashes.drain(..excess.saturating_sub(replaced.len())));
         replaced.into_iter().for_each(|crash| push_bounded(&mut shortfall.settled, crash));
         if self.catalog_state().is_ready() {
             shortfall.settled.retain(|crash| {
@@ -202,16 +204,18 @@ impl ServiceShortfall {
         let is_same = |crash: &CrashReport| crash.id == id && crash.node == node.as_str();
         match kind {
             EndKind::Crash(cause) | EndKind::LateCrash(cause) => {
-                if kind == EndKind::LateCrash(cause) {
-                    self.needed += 1;
-                    let stop = self.stops.iter().rposition(|(stopped, _)| *stopped == host);
-                    stop.into_iter().for_each(|position| drop(self.stops.remove(position)));
-                }
                 self.crashes.retain(|earlier| !is_same(earlier));
                 push_bounded(&mut self.recent, report(cause));
                 push_bounded(&mut self.crashes, report(cause));
-                for (_, left) in self.stops.iter_mut().filter(|(stopped, _)| *stopped == host) {
-                    *left = left.saturating_sub(1);
+                if kind == EndKind::LateCrash(cause) {
+                    // The host's numbers lack the instance already, so only its stop is taken back. The first has most left.
+                    self.needed += 1;
+                    let stop = self.stops.iter().position(|(stopped, _)| *stopped == host);
+                    stop.into_iter().for_each(|position| drop(self.stops.remove(position)));
+                } else {
+                    for (_, left) in self.stops.iter_mut().filter(|(stopped, _)| *stopped == host) {
+                        *left = left.saturating_sub(1);
+                    }
                 }
             }
             EndKind::Stop | EndKind::Replaced => {

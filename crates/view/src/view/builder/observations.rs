@@ -1,10 +1,10 @@
 //! Collects [`Observation`]s for the agent's log and history.
 
 use super::ViewBuilder;
-use crate::model::{CheckStatus, PackedCheck};
+use crate::model::{CheckStatus, CrashCause, NodeName, PackedCheck};
 use crate::view::events::{EventName, Observation, ObservationScope, ReplacedRecord};
 use crate::view::log::{Change, ChangeKind};
-use crate::view::table::{Check, Folded, fold};
+use crate::view::table::{Check, Folded, Instance, fold};
 use std::sync::Arc;
 
 impl ViewBuilder {
@@ -76,6 +76,28 @@ impl ViewBuilder {
             self.observe(EventName::CheckUpdated, change);
             self.note_replaced(position, replaced);
         }
+    }
+
+    /// Notes that a removal was a crash. If its observation has been taken already, a second one follows.
+    pub(super) fn observe_crash(&mut self, node: NodeName, instance: Arc<Instance>, cause: CrashCause) {
+        if self.observed != ObservationScope::Everything {
+            return;
+        }
+        let is_removal = |observation: &Observation| matches!(&observation.change.kind, ChangeKind::InstanceRemoved(removed) if Arc::ptr_eq(removed, &instance));
+        let position = self.observations.iter().rposition(is_removal).unwrap_or(self.observations.len());
+        if position == self.observations.len() {
+            let change = Change {
+                sequence: 0,
+                index: 0,
+                node,
+                service: Some(fold(instance.record.name())),
+                service_sequence: 0,
+                at_unix_ms: self.unix_ms,
+                kind: ChangeKind::InstanceRemoved(instance),
+            };
+            self.observe(EventName::InstanceDeregistered, Arc::new(change));
+        }
+        self.observations[position].crash = Some(cause);
     }
 
     /// Adds the earlier record to the observation at `position`, if that was collected.

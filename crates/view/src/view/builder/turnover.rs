@@ -37,16 +37,17 @@ struct HostTurnover {
 }
 
 impl HostTurnover {
-    /// Returns whether a newer instance for which `is_ready` holds takes the place of the instance `id`.
+    /// Returns whether a newer instance takes the place of the instance `id`. That needs one for which `is_ready` holds.
     fn hand_over(&mut self, id: &str, is_ready: impl Fn(&str) -> bool, now_ms: u64) -> bool {
         let own = self.starts.remove(id);
         let is_newer = |start: &InstanceStart| {
             start.at_ms.abs_diff(now_ms) < OVERLAP_MS
                 && own.is_none_or(|own| start.at_ms >= own.at_ms + VERSION_GAP_MS)
         };
-        let spares =
-            self.starts.iter_mut().filter(|(id, start)| start.is_spare && is_newer(start) && is_ready(id));
-        if let Some((_, successor)) = spares.min_by_key(|(_, start)| start.at_ms) {
+        // The next version may have been replaced in turn, so it need not be the one that is ready.
+        let has_ready = self.starts.iter().any(|(id, start)| is_newer(start) && is_ready(id));
+        let spares = self.starts.values_mut().filter(|start| has_ready && start.is_spare && is_newer(start));
+        if let Some(successor) = spares.min_by_key(|start| start.at_ms) {
             successor.is_spare = false;
             return true;
         }

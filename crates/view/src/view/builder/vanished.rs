@@ -163,11 +163,18 @@ impl ViewBuilder {
         let late = unexplained.take_crashes(owner, cause_of);
         // They precede the removals since the last publication.
         pending.splice(..0, late.into_iter().map(|removed| RemovedInstance { is_late: true, ..removed }));
-        for removed in pending {
+        let mut explained = Vec::new();
+        for removed in
+            pending.iter_mut().filter(|removed| !matches!(removed.loss, Some(InstanceLoss::Crashed(_))))
+        {
             if let Some(cause) = crash_of(removed) {
                 removed.loss = Some(InstanceLoss::Crashed(cause));
-                self.dirty = true;
+                explained.push((removed.node.clone(), Arc::clone(&removed.instance), cause));
             }
+        }
+        for (node, instance, cause) in explained {
+            self.observe_crash(node, instance, cause);
+            self.dirty = true;
         }
     }
 

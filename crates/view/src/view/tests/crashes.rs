@@ -184,9 +184,17 @@ fn crashes_of_all_services_together_are_limited() {
     assert_eq!((shop.crashed(), shop.world.builder.shortfalls().len()), (vec!["n2".to_owned()], 198));
 }
 
+/// Of the services from `s0` on.
+fn open_crashes(view: &View, services: usize) -> usize {
+    (0..services)
+        .filter_map(|n| view.health_report(&format!("s{n}")))
+        .map(|report| report.crashes.len())
+        .sum()
+}
+
 /// The deletions of one host arrive in batches, each before or after the crash list that explains it.
 #[test]
-fn incident_of_any_size_is_reported_whole() {
+fn incident_of_any_size_is_reported_whole_until_each_instance_is_replaced() {
     for seed in shoal_testkit::seeds(0..60) {
         let (mut rng, mut shop) = (SmallRng::seed_from_u64(seed), Shop::with(&[]));
         let services = [1, 3, 200][rng.random_range(0..3)];
@@ -202,7 +210,8 @@ fn incident_of_any_size_is_reported_whole() {
         shop.wait_s(0);
         shop.wait_s(600);
 
-        let mut listed = 0;
+        shop.world.builder.set_observed(ObservationScope::Everything);
+        let (mut listed, mut observations) = (0, Vec::new());
         let read_list = |shop: &mut Shop, listed: usize| {
             let cause_of = |id: &str| (id.parse::<usize>().unwrap() < listed).then_some(FAILED);
             shop.world.builder.note_late_crashes(key("n2"), &cause_of);
@@ -218,6 +227,7 @@ fn incident_of_any_size_is_reported_whole() {
             shop.world.no_service("n2", id);
             if rng.random_ratio(1, 4) {
                 shop.world.publish();
+                observations.append(&mut shop.world.builder.take_observations());
             }
         }
         read_list(&mut shop, victims.len());
@@ -230,11 +240,20 @@ fn incident_of_any_size_is_reported_whole() {
             services,
             "seed {seed}"
         );
+        observations.append(&mut shop.world.builder.take_observations());
         assert_eq!(
-            reports.iter().map(|report| report.crashes.len()).sum::<usize>(),
+            observations.iter().filter(|seen| seen.crash.is_some()).count(),
             victims.len(),
             "seed {seed}"
         );
+
+        let suffix = ["", "-new"][rng.random_range(0..2)];
+        for (position, (id, name)) in victims.iter().enumerate() {
+            let open = open_crashes(&shop.world.publish(), services);
+            assert_eq!(open, victims.len() - position, "seed {seed}");
+            shop.world.service("n2", service_record(&format!("{id}{suffix}"), name, &[], 80));
+        }
+        assert_eq!(open_crashes(&shop.world.publish(), services), 0, "seed {seed}");
     }
 }
 
@@ -295,6 +314,22 @@ fn deployments_are_no_crashes_but_a_further_death_is() {
 
         assert_eq!(shop.crashed(), ["n2"], "seed {seed}");
     }
+}
+
+#[test]
+fn version_that_is_replaced_before_its_predecessor_has_expired_is_no_crash() {
+    let mut shop = Shop::with(&["n2"]);
+    for id in ["second", "third"] {
+        shop.start("n2", id);
+        shop.wait_s(2);
+    }
+    // The listener watch is quicker than the TTL.
+    shop.world.check("n2", check_record("_listener:second", Some("second"), CheckStatus::Critical, ""));
+
+    shop.expire("n2", "web");
+    shop.expire("n2", "second");
+
+    assert_eq!(shop.crashed(), [""; 0]);
 }
 
 #[test]
