@@ -7,6 +7,7 @@ use super::support::status_age::ago;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::spans::short_millis;
+use crate::doctor::finding::FindingName;
 use serde::Serialize;
 use shoal::client::Error;
 use shoal::serve::suggest::did_you_mean;
@@ -123,14 +124,19 @@ pub(super) async fn join(args: Join, output: &mut Output<'_>) -> Result<Exit, Cl
     let client = args.common.client(output)?;
     if args.stop_waiting {
         let status = super::status::status_report(&client).await?;
+        let keys = crate::doctor::keys::key_report(&client).await.unwrap_or_default();
         client.put_json("/v1/shoal/stop-waiting", &serde_json::json!({})).await?;
-        output.done(
-            if status.catching_up || super::status::is_incomplete(status.catalog_state.as_deref()) {
-                "the agent no longer waits for other hosts; it still joins them if they come back"
-            } else {
-                "the agent is not waiting for any host"
-            },
-        )?;
+        if status.catching_up || super::status::is_incomplete(status.catalog_state.as_deref()) {
+            output
+                .done("the agent no longer waits for other hosts; it still joins them if they come back")?;
+        } else if keys.warnings.iter().any(|warning| warning.name == FindingName::KeyFileUnused.as_str()) {
+            output.done(
+                "if all live members have the new key file, the cluster switches to it now, and absent hosts need that \
+                 file to return; otherwise `shoal doctor` names the members that lack it",
+            )?;
+        } else {
+            output.done("the agent is not waiting for any host")?;
+        }
         return Ok(Exit::Done);
     }
     // The resolver would read a number as an IPv4 address.

@@ -107,8 +107,8 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(FindingName, Stri
         "unknown_key" => (
             FindingName::UnknownKey,
             text(
-                "that host encrypts with a key that this agent does not have: it belongs to another cluster, or one of \
-                the two missed a key rotation",
+                "that host encrypts with a key that this agent does not have: it belongs to another cluster, one of \
+                the two missed a key rotation, or it has a new key file whose rollout has not reached this host yet",
             ),
             e.key_advice.clone().filter(|advice| advice.starts_with(addr.as_str())).unwrap_or_else(|| {
                 format!(
