@@ -1,6 +1,7 @@
 //! Keeps the [shortfalls](crate::view::crashes) of services: a crash opens one, and a replacement, a dismissal or time ends it.
 
 use super::ViewBuilder;
+use super::turnover::Handover;
 use crate::model::{CrashCause, CrashReport, Health, NodeName};
 use crate::view::crashes::CRASHES_MAX;
 use crate::view::health::VANISHED_MAX;
@@ -24,14 +25,14 @@ pub(super) struct InstanceEnd {
     pub(super) kind: EndKind,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) enum EndKind {
     Crash(CrashCause),
     /// It was taken for a stop at first.
     LateCrash(CrashCause),
     Stop,
-    /// Its heartbeats have stopped after a new version took its place.
-    Replaced,
+    /// Its heartbeats have stopped after a newer instance took its place.
+    Replaced(Handover),
     /// Somebody has deregistered an instance that was not established.
     CleanUp,
 }
@@ -218,8 +219,14 @@ impl ServiceShortfall {
                     }
                 }
             }
-            EndKind::Stop | EndKind::Replaced => {
-                if kind == EndKind::Replaced {
+            EndKind::Stop | EndKind::Replaced(_) => {
+                if let EndKind::Replaced(Handover::Restart { first_id }) = &kind {
+                    push_bounded(
+                        &mut self.recent,
+                        CrashReport { id: first_id.clone(), ..report(CrashCause::NoHeartbeat) },
+                    );
+                }
+                if kind != EndKind::Stop {
                     self.settled.retain(|earlier| !is_same(earlier));
                     push_bounded(&mut self.settled, report(CrashCause::NoHeartbeat));
                 }

@@ -12,15 +12,34 @@ use std::collections::BTreeMap;
 const OVERLAP_MS: u64 = 120_000;
 /// Instances that start closer together are the workers of one version.
 const VERSION_GAP_MS: u64 = 1_000;
+/// Versions run side by side for no longer than the old one had run alone, or than this. Otherwise they are workers that started
+/// one after another.
+const BRIEF_OVERLAP_MS: u64 = 5_000;
+/// If a listener had gone before a newer instance started, the listener watch says so within this time after that start.
+const WITHDRAWAL_DELAY_MS: u64 = 500;
+/// The time from a process's death to the end of its heartbeats, with the default TTL.
+const USUAL_TTL_MS: u64 = 10_000;
 /// Further hosts and services are not tracked, so a deployment there can count as a crash.
 const TURNOVERS_MAX: usize = 4_096;
 
 /// When an instance became [established](Instance::is_established).
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct InstanceStart {
     at_ms: u64,
     /// It has not taken the place of another instance yet.
     is_spare: bool,
+    /// If it is a restart under a new ID, the ID with which that series of restarts began.
+    first_id: Option<String>,
+}
+
+/// How a newer instance has taken the place of an older one.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Handover {
+    /// Both ran side by side.
+    Deployment,
+    /// The old one had gone already. That can be a deployment, or a supervisor's restart on another port. Repeated restarts are a
+    /// crash loop, which is counted under the ID of their first instance.
+    Restart { first_id: String },
 }
 
 /// How the instances of one service on one host have changed within [`OVERLAP_MS`].
@@ -37,24 +56,38 @@ struct HostTurnover {
 }
 
 impl HostTurnover {
-    /// Returns whether a newer instance takes the place of the instance `id`. That needs one for which `is_ready` holds.
-    fn hand_over(&mut self, id: &str, is_ready: impl Fn(&str) -> bool, now_ms: u64) -> bool {
+    /// `None` unless a newer instance takes the place of the instance `id`. That needs one for which `is_ready` holds.
+    /// `withdrawn_ms` is when the listener of `id` was found gone.
+    fn hand_over(
+        &mut self,
+        id: &str,
+        withdrawn_ms: Option<u64>,
+        is_ready: impl Fn(&str) -> bool,
+        now_ms: u64,
+    ) -> Option<Handover> {
         let own = self.starts.remove(id);
+        let is_recent = |start: &InstanceStart| start.at_ms.abs_diff(now_ms) < OVERLAP_MS;
+        let gone_ms = withdrawn_ms.unwrap_or(now_ms.saturating_sub(USUAL_TTL_MS));
         let is_newer = |start: &InstanceStart| {
-            start.at_ms.abs_diff(now_ms) < OVERLAP_MS
-                && own.is_none_or(|own| start.at_ms >= own.at_ms + VERSION_GAP_MS)
+            let head_start = own.as_ref().map_or(u64::MAX, |own| start.at_ms.saturating_sub(own.at_ms));
+            is_recent(start)
+                && head_start >= VERSION_GAP_MS
+                && gone_ms.saturating_sub(start.at_ms) <= head_start.max(BRIEF_OVERLAP_MS)
         };
         // The next version may have been replaced in turn, so it need not be the one that is ready.
         let has_ready = self.starts.iter().any(|(id, start)| is_newer(start) && is_ready(id));
         let spares = self.starts.values_mut().filter(|start| has_ready && start.is_spare && is_newer(start));
-        if let Some(successor) = spares.min_by_key(|start| start.at_ms) {
-            successor.is_spare = false;
-            return true;
+        let Some(successor) = spares.min_by_key(|start| start.at_ms) else {
+            self.vacancies += u32::from(!own.is_some_and(|own| own.is_spare && is_recent(&own)));
+            return None;
+        };
+        successor.is_spare = false;
+        if withdrawn_ms.is_none_or(|at| at >= successor.at_ms + WITHDRAWAL_DELAY_MS) {
+            return Some(Handover::Deployment);
         }
-        if !own.is_some_and(|own| own.is_spare && own.at_ms.abs_diff(now_ms) < OVERLAP_MS) {
-            self.vacancies += 1;
-        }
-        false
+        let first_id = own.and_then(|own| own.first_id).unwrap_or_else(|| id.to_owned());
+        successor.first_id = Some(first_id.clone());
+        Some(Handover::Restart { first_id })
     }
 }
 
@@ -79,29 +112,30 @@ impl RecentTurnover {
         now_ms: u64,
     ) {
         let Some(turnover) = self.at(service, instance, now_ms) else { return };
-        let start = InstanceStart { at_ms: now_ms, is_spare: turnover.vacancies == 0 && !replaces_crash };
+        let is_spare = turnover.vacancies == 0 && !replaces_crash;
+        let start = InstanceStart { at_ms: now_ms, is_spare, first_id: None };
         turnover.vacancies = turnover.vacancies.saturating_sub(1);
         turnover.starts.insert(instance.record.id().to_owned(), start);
     }
 
-    /// The heartbeats of an established instance have stopped. Returns whether it is an old version, whose place a new one has
-    /// taken. `is_ready` says whether the instance with an ID on the same host can do so.
+    /// The heartbeats of an established instance have stopped. `is_ready` says whether the instance with an ID on the same host
+    /// can take its place.
     pub(super) fn note_expired(
         &mut self,
         service: &Folded,
         instance: &Instance,
+        withdrawn_ms: Option<u64>,
         is_ready: impl Fn(&str) -> bool,
         now_ms: u64,
-    ) -> bool {
-        self.at(service, instance, now_ms)
-            .is_some_and(|turnover| turnover.hand_over(instance.record.id(), is_ready, now_ms))
+    ) -> Option<Handover> {
+        self.at(service, instance, now_ms)?.hand_over(instance.record.id(), withdrawn_ms, is_ready, now_ms)
     }
 
     /// Returns whether the instance was a recent addition to its host, rather than a restart.
     pub(super) fn note_removed(&mut self, service: &Folded, instance: &Instance, now_ms: u64) -> bool {
         let Some(turnover) = self.at(service, instance, now_ms) else { return false };
         if instance.is_established() {
-            turnover.hand_over(instance.record.id(), |_| true, now_ms);
+            turnover.hand_over(instance.record.id(), None, |_| true, now_ms);
         } else {
             turnover.starts.remove(instance.record.id());
         }

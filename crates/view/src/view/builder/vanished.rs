@@ -7,7 +7,9 @@ use super::ViewBuilder;
 use super::crashes::{EndKind, InstanceEnd};
 use super::late_crashes::UnexplainedRemovals;
 use super::turnover::RecentTurnover;
-use crate::model::{CrashCause, Generation, Health, InstanceId, MemberStatus, NodeKey, NodeName};
+use crate::model::{
+    CrashCause, Generation, Health, InstanceId, LISTENER_CHECK_PREFIX, MemberStatus, NodeKey, NodeName,
+};
 use crate::view::health::{
     LostPrimaries, LostPrimary, VANISHED_FOR_MS, VANISHED_MAX, VanishedService, VanishedServices,
 };
@@ -216,11 +218,19 @@ impl ViewBuilder {
             return;
         }
         let service = fold(instance.record.name());
-        let is_ready =
-            |id: &str| node.instances.get(id).is_some_and(|other| node.instance_health(other).is_usable());
-        let is_replaced = removals.turnover.note_expired(&service, instance, is_ready, self.unix_ms);
-        let kind = if is_replaced {
-            EndKind::Replaced
+        let is_ready = |id: &str| {
+            node.instances.get(id).is_some_and(|other| {
+                node.instance_health(other).is_usable()
+                    && other.record.priority() <= instance.record.priority()
+            })
+        };
+        let listener =
+            instance.checks.values().find(|check| check.record.id().starts_with(LISTENER_CHECK_PREFIX));
+        let withdrawn_ms = listener.and_then(|check| self.next.trouble_since(node, check));
+        let handover =
+            removals.turnover.note_expired(&service, instance, withdrawn_ms, is_ready, self.unix_ms);
+        let kind = if let Some(handover) = handover {
+            EndKind::Replaced(handover)
         } else if node.instance_health(instance) == Health::Maintenance {
             EndKind::Stop
         } else {

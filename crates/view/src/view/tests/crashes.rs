@@ -59,6 +59,12 @@ impl Shop {
         self.stop(node, id);
     }
 
+    /// The listener watch is quicker than the TTL.
+    fn lose_listener(&mut self, node: &str, id: &str) {
+        self.world.check(node, check_record(&format!("_listener:{id}"), Some(id), CheckStatus::Critical, ""));
+        self.world.publish();
+    }
+
     fn expire(&mut self, node: &str, id: &str) {
         self.report(node, id, CheckStatus::Critical, TTL_EXPIRED);
     }
@@ -299,11 +305,12 @@ fn deployments_are_no_crashes_but_a_further_death_is() {
         ids(0).iter().for_each(|id| start(&mut shop, id, 0));
         let last = rng.random_range(0..6);
         for version in 1..=last {
-            shop.wait_s([2, 30, 600][rng.random_range(0..3)]);
+            let alone_s = [2, 30, 600][rng.random_range(0..3)];
+            shop.wait_s(alone_s);
             let at_once = if rng.random() { 1 } else { workers };
             for (old, new) in ids(version - 1).chunks(at_once).zip(ids(version).chunks(at_once)) {
                 new.iter().for_each(|id| start(&mut shop, id, version));
-                shop.wait_s(if at_once == 1 { 0 } else { rng.random_range(0..100) });
+                shop.wait_s(if at_once == 1 { 0 } else { rng.random_range(0..alone_s.min(100) + 10) });
                 old.iter().for_each(|id| shop.expire("n2", id));
                 assert_eq!(shop.crashed(), [""; 0], "seed {seed}, version {version}");
             }
@@ -323,13 +330,44 @@ fn version_that_is_replaced_before_its_predecessor_has_expired_is_no_crash() {
         shop.start("n2", id);
         shop.wait_s(2);
     }
-    // The listener watch is quicker than the TTL.
-    shop.world.check("n2", check_record("_listener:second", Some("second"), CheckStatus::Critical, ""));
+    shop.lose_listener("n2", "second");
 
     shop.expire("n2", "web");
     shop.expire("n2", "second");
 
     assert_eq!(shop.crashed(), [""; 0]);
+}
+
+#[test]
+fn restarts_on_ever_new_ports_are_a_crash_loop_but_deployments_are_not() {
+    for (overlaps, expected) in [(false, [0, 0, 1, 1]), (true, [0; 4])] {
+        let mut shop = Shop::with(&["n1"]);
+        shop.start("n2", "0");
+        for (round, expected) in expected.into_iter().enumerate() {
+            let [old, new] = [round, round + 1].map(|number| number.to_string());
+            shop.wait_s(10);
+            shop.start("n2", &new);
+            shop.wait_s(overlaps.into());
+            shop.lose_listener("n2", &old);
+            shop.wait_s(10);
+            shop.expire("n2", &old);
+            assert_eq!(shop.crashed().len(), expected, "round {round}");
+        }
+    }
+}
+
+#[test]
+fn workers_that_started_one_after_another_do_not_excuse_each_other() {
+    let (mut shop, workers) = (Shop::with(&["n1"]), ["a", "b", "c", "d"]);
+    for id in workers {
+        shop.start("n2", id);
+        shop.wait_s(2);
+    }
+    shop.wait_s(20);
+
+    workers[..3].iter().for_each(|id| shop.expire("n2", id));
+
+    assert_eq!(shop.crashed().len(), 3);
 }
 
 #[test]
