@@ -6,6 +6,7 @@
 //! If an instance's checks pass without a listener, a firewall rule probably forwards its port, and a later listener may belong to
 //! another program. Such a listener counts only once it has lasted. It cannot be ignored for good, because some servers open their
 //! administrative port first. Nor may passing checks overrule the watch, because a TTL check outlasts its server.
+//! Heartbeats alone say nothing about ports, and many applications register just before they listen, so those get a few seconds.
 
 use super::refusal::{AdvertisedAddress, ConnectionResult, RefusalOutcome, RefusalTest};
 use super::{ListenerVerdict, LocalRegistrations, READ_EVERY};
@@ -30,6 +31,8 @@ const LAST_PRIMARY_GRACE: Duration = Duration::from_secs(5);
 const CONFIRM_EVERY: Duration = Duration::from_secs(10);
 /// A listener on a port that may be forwarded counts after this time, or after as long as the checks had passed without one.
 const LATE_LISTENER_MIN: Duration = Duration::from_secs(60);
+/// Unless the agent runs a check, a listener that appears this soon after the checks began to pass is the server's own.
+const START_UP_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ListenerState {
@@ -69,6 +72,8 @@ struct WatchedInstance {
     address: AdvertisedAddress,
     /// It has checks, and none is critical.
     is_passing: bool,
+    /// The agent runs a check for it.
+    has_active_check: bool,
     state: ListenerState,
 }
 
@@ -91,7 +96,8 @@ impl WatchedInstance {
                 ListenerState::MaybeForwarded { passed_for, free_at: now }
             }
             ListenerState::MaybeForwarded { passed_for, free_at }
-                if now.since(free_at) < passed_for.max(LATE_LISTENER_MIN) =>
+                if (self.has_active_check || passed_for >= START_UP_MAX)
+                    && now.since(free_at) < passed_for.max(LATE_LISTENER_MIN) =>
             {
                 return;
             }
@@ -195,7 +201,7 @@ impl WatchedInstances {
         now: Instant,
     ) {
         for instance in self.instances.values_mut().filter(|instance| instance.is_passing) {
-            instance.state = ListenerState::MaybeForwarded { passed_for: Duration::ZERO, free_at: now };
+            instance.state = ListenerState::MaybeForwarded { passed_for: START_UP_MAX, free_at: now };
         }
         for (id, port, was_withdrawn) in saved.0 {
             let instance = self.instances.get_mut(id.as_str());
@@ -229,6 +235,10 @@ impl WatchedInstances {
                 service: Arc::clone(service),
                 address,
                 is_passing: is_passing(service, local),
+                has_active_check: local
+                    .checks
+                    .of(Some(&service.id))
+                    .any(|check| matches!(check.definition.kind, CheckKind::ActiveCheck(_))),
                 state: known.as_ref().map_or(ListenerState::Unseen, |known| known.state),
             };
             // The agent drops the check of an instance that was removed, even if it has come back since.

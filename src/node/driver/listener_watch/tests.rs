@@ -4,7 +4,7 @@ use super::instances::WatchedInstances;
 use super::refusal::ConnectionResult;
 use super::*;
 use crate::host::os::listeners::ListeningSocket;
-use crate::model::{CheckStatus, LocalCommand};
+use crate::model::{CheckStatus, LocalCheck, LocalCommand};
 use crate::node::definition;
 use crate::node::driver::testing::{NOW, addr, name};
 use crate::view::ViewBuilder;
@@ -12,12 +12,15 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 const ANY: Option<[u8; 4]> = Some([0, 0, 0, 0]);
+const TTL: &str = r#"{"TTL": "24h"}"#;
+const HTTP: &str = r#"{"HTTP": "http://localhost:8080/", "Interval": "10s"}"#;
 const LOOPBACK: Option<[u8; 4]> = Some([127, 0, 0, 1]);
 /// The only instance of a service gets five seconds to restart.
 const WITHDRAWN_AFTER_S: u64 = 6;
 
 /// One instance at port 80, whose address refuses local connections unless it has a listener.
 struct WatchedHost {
+    check: &'static str,
     registrations: LocalRegistrations,
     instances: WatchedInstances,
     saved: WatchedListeners,
@@ -27,8 +30,9 @@ struct WatchedHost {
 }
 
 impl WatchedHost {
-    fn new(status: CheckStatus) -> Self {
+    fn new(check: &'static str, status: CheckStatus) -> Self {
         let mut host = Self {
+            check,
             registrations: LocalRegistrations { local: LocalState::default(), node_ip: addr(1).ip() },
             instances: WatchedInstances::new(name("one").key(), NOW),
             saved: WatchedListeners::default(),
@@ -47,17 +51,17 @@ impl WatchedHost {
     }
 
     fn register(&mut self) {
-        let body = format!(
-            r#"{{"Name": "web", "Port": 80, "Tags": ["{:?}"], "Check": {{"TTL": "24h"}}}}"#,
-            self.now
-        );
+        let body =
+            format!(r#"{{"Name": "web", "Port": 80, "Tags": ["{:?}"], "Check": {}}}"#, self.now, self.check);
         let definition = Box::new(definition::service_registration(body.as_bytes()).unwrap());
         self.apply(&LocalCommand::RegisterService { definition, replace_existing_checks: false });
     }
 
     fn set_check(&mut self, status: CheckStatus) {
-        let id = crate::model::CheckId::new("service:web").unwrap();
-        self.apply(&LocalCommand::UpdateCheck { id, status, output: String::new() });
+        let checks = &mut self.registrations.local.checks;
+        let check = LocalCheck::clone(checks.values().next().unwrap());
+        checks.put(LocalCheck { status, ..check });
+        self.instances.follow(&self.registrations);
     }
 
     fn restart_agent(&mut self) {
@@ -89,7 +93,10 @@ impl WatchedHost {
 #[test]
 fn forwarded_port_is_never_withdrawn_because_of_other_programs_that_come_and_go() {
     for seed in shoal_testkit::seeds(0..200) {
-        let (mut rng, mut host) = (SmallRng::seed_from_u64(seed), WatchedHost::new(CheckStatus::Passing));
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let (check, start_up_s) = [(HTTP, 0), (TTL, 10)][rng.random_range(0..2)];
+        let mut host = WatchedHost::new(check, CheckStatus::Passing);
+        host.pass(start_up_s, None);
         for _ in 0..30 {
             assert!(!host.pass(rng.random_range(1..30), None), "seed {seed}");
             let visitor = [ANY, LOOPBACK][rng.random_range(0..2)];
@@ -112,7 +119,7 @@ fn late_listener_counts_after_a_minute_or_after_as_long_as_the_checks_passed_wit
     for (passed_s, listened_s, counts) in
         [(2, 55, false), (2, 65, true), (3_600, 3_500, false), (3_600, 3_700, true)]
     {
-        let mut host = WatchedHost::new(CheckStatus::Passing);
+        let mut host = WatchedHost::new(HTTP, CheckStatus::Passing);
         host.pass(passed_s, None);
         host.pass(listened_s, ANY);
 
@@ -121,9 +128,19 @@ fn late_listener_counts_after_a_minute_or_after_as_long_as_the_checks_passed_wit
 }
 
 #[test]
+fn application_that_registers_just_before_it_listens_is_watched_at_once() {
+    let mut host = WatchedHost::new(TTL, CheckStatus::Passing);
+    host.pass(9, None);
+    host.pass(1, ANY);
+
+    assert!(host.pass(WITHDRAWN_AFTER_S, None));
+}
+
+#[test]
 fn server_that_listens_before_its_check_passes_is_watched_at_once_and_for_good() {
     for seed in shoal_testkit::seeds(0..100) {
-        let (mut rng, mut host) = (SmallRng::seed_from_u64(seed), WatchedHost::new(CheckStatus::Critical));
+        let (mut rng, mut host) =
+            (SmallRng::seed_from_u64(seed), WatchedHost::new(TTL, CheckStatus::Critical));
         host.pass(rng.random_range(0..100), None);
         host.pass(1, ANY);
         host.set_check(CheckStatus::Passing);
