@@ -27,7 +27,7 @@ signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
 def pause(): signal.sigwait([signal.SIGUSR1])
 """
 STAYS = "notify('READY=1'); pause()"
-PUBLIC = ["/run/systemd", "/tmp", "/dev/shm"]
+PUBLIC = ["/run/systemd", "/dev/shm", "/tmp"]
 
 
 @pytest.fixture
@@ -59,8 +59,8 @@ def make_read_only(sandbox, directories):
     ("read_only", "env", "expected"),
     [
         ([], {}, "/run/systemd"),
-        (PUBLIC[:1], {"RUNTIME_DIRECTORY": "/run/private", "TMPDIR": "/run/private"}, "/tmp"),
-        (PUBLIC[:2], {"RUNTIME_DIRECTORY": "/run/private"}, "/dev/shm"),
+        (PUBLIC[:1], {"RUNTIME_DIRECTORY": "/run/private", "TMPDIR": "/run/private"}, "/dev/shm"),
+        (PUBLIC[:2], {"RUNTIME_DIRECTORY": "/run/private"}, "/tmp"),
         (PUBLIC, {"RUNTIME_DIRECTORY": f"/run/missing:/run/{'long' * 25}:/run/web"}, "/run/web"),
         (PUBLIC, {"RUNTIME_DIRECTORY": ".", "TMPDIR": "/run/web"}, "/run/web"),
     ],

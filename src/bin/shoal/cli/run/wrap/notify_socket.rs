@@ -115,13 +115,13 @@ impl NotifySocket {
 
 /// The directories to try, best first.
 ///
-/// Whoever can reach the manager's socket can also reach one next to it. Any user can reach `/tmp` and `/dev/shm`, and
-/// `/dev/shm` stays writable under `ProtectSystem=strict` and in read-only containers. The rest come last because they may be
-/// closed to a server that drops its privileges. A runtime directory may also be emptied by the server, or removed when
-/// another unit that shares it stops.
+/// Whoever can reach the manager's socket can also reach one next to it. Any user can reach `/dev/shm` and `/tmp`.
+/// `/dev/shm` stays writable under `ProtectSystem=strict` and in read-only containers, and a command is less likely to empty or
+/// replace it. The rest come last because they may be closed to a server that drops its privileges. A runtime directory may also
+/// be emptied by the server, or removed when another unit that shares it stops.
 fn candidate_directories(manager: &Path) -> Vec<PathBuf> {
     let mut directories: Vec<PathBuf> = manager.parent().into_iter().map(PathBuf::from).collect();
-    directories.extend(["/tmp", "/dev/shm"].map(PathBuf::from));
+    directories.extend(["/dev/shm", "/tmp"].map(PathBuf::from));
     directories.extend(std::env::split_paths(&std::env::var_os("RUNTIME_DIRECTORY").unwrap_or_default()));
     directories.extend(std::env::var_os("TMPDIR").map(PathBuf::from));
     directories.retain(|directory| directory.is_absolute());
