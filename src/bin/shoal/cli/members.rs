@@ -131,8 +131,8 @@ pub(super) async fn join(args: Join, output: &mut Output<'_>) -> Result<Exit, Cl
                 .done("the agent no longer waits for other hosts; it still joins them if they come back")?;
         } else if keys.warnings.iter().any(|warning| warning.name == FindingName::KeyFileUnused.as_str()) {
             output.done(
-                "if all live members have the new key file, the cluster switches to it now, and absent hosts need that \
-                 file to return; otherwise `shoal doctor` names the members that lack it",
+                "the cluster can now switch to the new key file, and absent hosts then need that file to return; if \
+                 `shoal doctor` still reports key_file_unused in a few seconds, it says what else the switch waits for",
             )?;
         } else {
             output.done("the agent is not waiting for any host")?;

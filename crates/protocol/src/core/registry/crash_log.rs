@@ -1,6 +1,7 @@
 //! The local instances that were removed because their process crashed, from which this node's [crash list](crash_list) is written.
 //!
-//! Each crash sends the whole list to every member, so the list is long only while a large incident is recent.
+//! Each crash sends the whole list to every member, so a new crash first drops those of an earlier incident. No timer is
+//! needed, because the list matters only when an instance is deleted, and each deletion updates it first.
 
 use crate::model::{CrashCause, InstanceId, Instant};
 use crate::wire::crash_list::{self, CrashHash, ELEMENT_BYTES};
