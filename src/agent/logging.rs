@@ -79,11 +79,8 @@ impl LogControl {
 
 /// Logs a panic as a regular line. The default hook would write plain text between the JSON lines.
 fn log_panic(panic: &std::panic::PanicHookInfo<'_>) {
-    let payload = panic.payload();
-    let text = payload.downcast_ref::<&str>().copied();
-    let text = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
     let place = panic.location().map(ToString::to_string);
-    tracing::error!(panic = text, place, "a thread panicked");
+    tracing::error!(panic = panic.payload_as_str(), place, "a thread panicked");
     LOG_QUEUE.drain();
 }
 

@@ -60,7 +60,7 @@ impl PassedSocket {
 
     /// Whether the name allows this use. A name that says nothing, such as that of the unit, allows any.
     fn may_serve(&self, what: &str) -> bool {
-        let name = self.name.strip_prefix(STORED).unwrap_or(&self.name);
+        let name = self.name.trim_prefix(STORED);
         name == what
             || (name != API_SOCKET && ListenerKind::named(name).is_none_or(|kind| !kind.row().is_passed))
     }

@@ -95,9 +95,8 @@ pub(crate) struct Page {
 
 impl Page {
     pub(crate) fn parse(name: &str, text: &str) -> Self {
-        let comment = |mark: &str| {
-            text.lines().find_map(|l| l.strip_prefix("<!-- ")?.strip_prefix(mark)?.strip_suffix("-->"))
-        };
+        let comment =
+            |mark: &str| text.lines().find_map(|l| l.strip_prefix("<!-- ")?.strip_circumfix(mark, "-->"));
         let needs = comment("needs:").unwrap_or_default().split_whitespace().map(str::to_owned).collect();
         let with = comment("with:").map(|command| command.trim().to_owned());
         Self { name: name.to_owned(), text: text.to_owned(), needs, with, blocks: blocks(text) }

@@ -197,7 +197,7 @@ fn respond(state: &State, request: &Request) -> Response {
             json(json!({"Config": {"ExposedPorts": {format!("{port}/tcp"): {}}}}))
         }
         path => {
-            let id = path.strip_prefix("/containers/").and_then(|rest| rest.strip_suffix("/json"));
+            let id = path.strip_circumfix("/containers/", "/json");
             match id.and_then(|id| state.containers.get(id)) {
                 Some(container) => json(container.clone()),
                 None => reply(404, Body::from(r#"{"message": "No such container"}"#)),

@@ -31,7 +31,7 @@ impl Address {
                 || Error::Invalid { what: "agent address", value: text.to_owned(), want: TCP_EXPECTED };
             let (host, port) = rest.trim_end_matches('/').rsplit_once(':').ok_or_else(invalid)?;
             let port: u16 = port.parse().map_err(|_| invalid())?;
-            let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
+            let host = host.strip_circumfix('[', ']').unwrap_or(host);
             if host.is_empty() || port == 0 || host.contains(['/', '@', ' ']) {
                 return Err(invalid());
             }

@@ -72,13 +72,13 @@ impl SseParser {
         let line = String::from_utf8_lossy(line);
         let mut line = line.as_ref();
         if !std::mem::replace(&mut self.begun, true) {
-            line = line.strip_prefix('\u{feff}').unwrap_or(line);
+            line = line.trim_prefix('\u{feff}');
         }
         if line.is_empty() {
             return self.end_event();
         }
         let (field, value) = line.split_once(':').unwrap_or((line, ""));
-        let value = value.strip_prefix(' ').unwrap_or(value);
+        let value = value.trim_prefix(' ');
         match field {
             "id" if !value.contains('\0') => self.id = Some(value.to_owned()),
             "event" => self.name = Some(value.to_owned()),

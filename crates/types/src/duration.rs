@@ -18,7 +18,7 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
 pub fn parse_signed_nanos(text: &str) -> Result<i128, String> {
     let invalid = || format!("time: invalid duration {text:?}");
     let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
-    let mut rest = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let mut rest = text.trim_prefix(['+', '-']);
     if rest == "0" {
         return Ok(0);
     }

@@ -1,7 +1,7 @@
 /// The value of an environment variable, without the quotes that Docker leaves around it.
 pub fn unquoted(text: &str) -> &str {
     let text = text.trim();
-    ['"', '\''].iter().find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote)).unwrap_or(text)
+    ['"', '\''].iter().find_map(|quote| text.strip_circumfix(*quote, *quote)).unwrap_or(text)
 }
 
 #[cfg(test)]

@@ -199,7 +199,7 @@ fn host(text: &str) -> Option<String> {
     let fits = (1..=253).contains(&text.len())
         && !text.trim_matches('.').is_empty()
         && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'));
-    fits.then(|| text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase())
+    fits.then(|| text.trim_suffix('.').to_ascii_lowercase())
 }
 
 /// The rules, and apart from them `consul` and `callers`.
@@ -245,7 +245,7 @@ impl At<'_> {
         let each = table.iter().map(|(pattern, value)| {
             let key = format!("{}.{pattern:?}", self.key);
             let at = At { origin: raw.origin_inside("access", 0, pattern), key: &key };
-            let name = pattern.strip_suffix('*').unwrap_or(pattern);
+            let name = pattern.trim_suffix('*');
             if pattern.is_empty() || name.contains('*') {
                 return Err(at.fault(value, want()));
             }

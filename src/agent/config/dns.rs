@@ -112,7 +112,7 @@ fn service_ttl(raw: &RawConfig) -> Result<ServiceTtl, ConfigFault> {
             value: value.to_string(),
             want: SERVICE_TTL_WANT.to_owned(),
         };
-        let star = name.strip_suffix('*').unwrap_or(name);
+        let star = name.trim_suffix('*');
         let seconds = value.as_str().and_then(seconds).filter(|_| !name.is_empty() && !star.contains('*'));
         patterns.push((name.clone(), seconds.ok_or_else(fault)?));
     }

@@ -608,7 +608,7 @@ const METRICS_WANT: &str = r#"an address of this host with a port, such as "priv
 const MODE_WANT: &str = r#"permission bits in octal, such as "0660""#;
 
 fn parse_mode(text: &str) -> Option<u32> {
-    u32::from_str_radix(text.strip_prefix("0o").unwrap_or(text), 8).ok().filter(|m| *m <= 0o777)
+    u32::from_str_radix(text.trim_prefix("0o"), 8).ok().filter(|m| *m <= 0o777)
 }
 
 fn group(name: &str) -> Option<SocketGroup> {

@@ -189,7 +189,7 @@ fn is_hostname(text: &str) -> bool {
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
-    let name = text.strip_suffix('.').unwrap_or(text);
+    let name = text.trim_suffix('.');
     // A name whose last label is a number is an invalid IP address.
     let is_number = name.rsplit('.').next().is_some_and(|last| last.chars().all(|c| c.is_ascii_digit()));
     name.len() <= 253 && name.split('.').all(is_label) && !is_number

@@ -86,7 +86,7 @@ impl CheckAddress {
             Ok(Err(error)) => {
                 context.note_failure(shortage::is_shortage(&error));
                 let text = error.to_string();
-                Err(failed(text.strip_prefix("failed to lookup address information: ").unwrap_or(&text)))
+                Err(failed(text.trim_prefix("failed to lookup address information: ")))
             }
             Err(_) => Err(failed("the lookup was aborted")),
         }

@@ -151,7 +151,7 @@ impl Json {
 
     /// Parses a complete file. Nothing may follow the value.
     pub fn parse_file(text: &str) -> Result<Self, String> {
-        let file = FileText { begin: text.as_ptr().addr(), lines: LineIndex::new(text), last: Cell::new(1) };
+        let file = FileText { text, lines: LineIndex::new(text), last: Cell::new(1) };
         let mut reader = serde_json::Deserializer::from_str(text);
         let value = JsonVisitor { file: Some(&file) }.deserialize(&mut reader).map_err(|e| e.to_string())?;
         reader.end().map_err(|e| e.to_string())?;
@@ -221,10 +221,9 @@ impl Json {
 }
 
 /// The text that a tree is parsed from, used to find the lines of its keys.
-struct FileText {
-    /// The address of the first byte. Keys are borrowed from the text, so their addresses give their
-    /// positions.
-    begin: usize,
+struct FileText<'t> {
+    /// Keys are borrowed from it, which gives their positions.
+    text: &'t str,
     lines: LineIndex,
     /// The line of the last key. A key with escapes is a copy without a position, so it gets this line. Its
     /// real line is this one or a later one.
@@ -233,7 +232,7 @@ struct FileText {
 
 #[derive(Clone, Copy)]
 struct JsonVisitor<'f> {
-    file: Option<&'f FileText>,
+    file: Option<&'f FileText<'f>>,
 }
 
 impl<'de> DeserializeSeed<'de> for JsonVisitor<'_> {
@@ -244,7 +243,7 @@ impl<'de> DeserializeSeed<'de> for JsonVisitor<'_> {
 }
 
 /// Reads a key of an object.
-struct KeyVisitor<'f>(Option<&'f FileText>);
+struct KeyVisitor<'f>(Option<&'f FileText<'f>>);
 
 impl<'de> DeserializeSeed<'de> for KeyVisitor<'_> {
     type Value = JsonKey;
@@ -259,8 +258,10 @@ impl<'de> Visitor<'de> for KeyVisitor<'_> {
         f.write_str("a key")
     }
     fn visit_borrowed_str<E: serde::de::Error>(self, text: &'de str) -> Result<JsonKey, E> {
-        if let Some(file) = self.0 {
-            file.last.set(file.lines.at(text.as_ptr().addr() - file.begin));
+        if let Some(file) = self.0
+            && let Some(range) = file.text.substr_range(text)
+        {
+            file.last.set(file.lines.at(range.start));
         }
         self.visit_str(text)
     }

@@ -257,7 +257,7 @@ pub(super) fn define(raw: RawService) -> Result<ServiceDefinition, Invalid> {
 
 /// Removes the brackets of an IPv6 address, which people copy from URLs.
 fn without_brackets(address: &str) -> &str {
-    let inner = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let inner = address.strip_circumfix('[', ']');
     inner.filter(|inner| inner.parse::<Ipv6Addr>().is_ok()).unwrap_or(address)
 }
 

@@ -22,7 +22,7 @@ pub(crate) fn gossip(text: &str) -> Option<SocketAddr> {
 
 /// Parses an IP address with a port. `port` is the default.
 pub fn with_port(text: &str, port: u16) -> Option<SocketAddr> {
-    let bare = text.strip_prefix('[').and_then(|t| t.strip_suffix(']')).unwrap_or(text);
+    let bare = text.strip_circumfix('[', ']').unwrap_or(text);
     text.parse().ok().or_else(|| bare.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, port)))
 }
 

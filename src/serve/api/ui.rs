@@ -129,7 +129,7 @@ pub(super) fn file(call: &Call) -> HandlerResult {
 fn has(headers: &HeaderMap, tag: &str) -> bool {
     let values = headers.get_all(IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|list| list.split(',')).map(str::trim).any(|known| {
-        let known = known.strip_prefix("W/").unwrap_or(known);
+        let known = known.trim_prefix("W/");
         known == "*" || known == tag
     })
 }

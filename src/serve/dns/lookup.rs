@@ -150,7 +150,7 @@ pub(super) fn unknown_cluster(name: &QueryName, count: usize) -> Option<String> 
     let start = after(SERVICE).or_else(|| after(QUERY)).or_else(|| after(TCP));
     let start = start.or_else(|| rfc2782(labels.get(..2)?).map(|_| 2))?;
     let cluster = text(&labels[start..])?;
-    Some(cluster.strip_suffix(".dc").unwrap_or(&cluster).to_owned())
+    Some(cluster.trim_suffix(".dc").to_owned())
 }
 
 /// Parses the host name of an instance, in wire format. Returns `None` if it is outside of the agent's zones.

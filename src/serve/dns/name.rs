@@ -97,7 +97,7 @@ pub(super) fn host(text: &str) -> Option<Box<[u8]>> {
         return None;
     }
     let mut wire = Vec::with_capacity(text.len() + 2);
-    push_labels(&mut wire, text.strip_suffix('.').unwrap_or(text))?;
+    push_labels(&mut wire, text.trim_suffix('.'))?;
     wire.push(0);
     (wire.len() <= NAME_BYTES_MAX).then(|| wire.into_boxed_slice())
 }

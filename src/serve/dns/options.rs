@@ -18,7 +18,7 @@ impl Zone {
 
     /// Creates a zone from its name. Returns `None` if the name is empty, too long or not a host name.
     pub fn new(text: &str) -> Option<Self> {
-        let text = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+        let text = text.trim_suffix('.').to_ascii_lowercase();
         if text.len() > Self::CHARS_MAX || text == "arpa" || text.ends_with(".arpa") {
             return None;
         }

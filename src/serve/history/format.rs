@@ -141,7 +141,7 @@ impl RawRecord<'_> {
 
     /// Where its payload is in the `segment` that it was read from.
     pub(super) fn place_in(&self, segment: &[u8]) -> std::ops::Range<usize> {
-        let start = self.payload.as_ptr().addr() - segment.as_ptr().addr();
+        let start = segment.subslice_range(self.payload).expect("it was read from that segment").start;
         start..start + self.payload.len()
     }
 }

@@ -56,7 +56,7 @@ fn seconds(text: &str) -> Option<SignedDuration> {
 
 /// The time since boot in `[ 12.345678]`, as journalctl prints it, also with the `< 0.000123 >` of `short-delta`.
 fn time_since_boot(text: &str) -> Option<SignedDuration> {
-    seconds(text.strip_prefix('[')?.strip_suffix(']')?.split('<').next()?.trim())
+    seconds(text.strip_circumfix('[', ']')?.split('<').next()?.trim())
 }
 
 /// Refuses a time that the clocks showed twice, as at the end of summer time.

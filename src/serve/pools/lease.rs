@@ -144,8 +144,7 @@ impl LeaseActivity {
                 Some(state | EVICTED)
             }
         };
-        #[allow(deprecated, reason = "the older Rust of .ci/cross lacks `try_update`")]
-        let is_evicted = self.state.fetch_update(AcqRel, Acquire, mark).is_ok();
+        let is_evicted = self.state.try_update(AcqRel, Acquire, mark).is_ok();
         if is_evicted {
             self.waker.wake();
         }

@@ -135,7 +135,7 @@ impl Protection {
             return Err("services = []: expected at least one name".to_owned());
         }
         for pattern in &services {
-            let name = pattern.strip_suffix('*').unwrap_or(pattern);
+            let name = pattern.trim_suffix('*');
             if ServiceName::new(pattern).is_err()
                 || name.contains(['.', '*', ',', ' '])
                 || name.contains(SUFFIX_MARKS)

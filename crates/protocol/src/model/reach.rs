@@ -18,7 +18,7 @@ impl HostPort {
         let refused = || format!("address {address:?}: expected host:port");
         let (host, port) = address.rsplit_once(':').ok_or_else(refused)?;
         let port = port.parse().map_err(|_| refused())?;
-        let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
+        let bare = host.strip_circumfix('[', ']');
         if bare.is_none() && host.contains([':', '[', ']']) {
             return Err(refused());
         }

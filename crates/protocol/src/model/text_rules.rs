@@ -38,7 +38,7 @@ pub fn is_loopback(text: &str) -> bool {
     match text.parse::<IpAddr>() {
         Ok(ip) => ip.to_canonical().is_loopback(),
         Err(_) => {
-            let mut labels = text.strip_suffix('.').unwrap_or(text).rsplit('.');
+            let mut labels = text.trim_suffix('.').rsplit('.');
             labels.next().is_some_and(|last| last.eq_ignore_ascii_case("localhost"))
         }
     }
@@ -55,7 +55,7 @@ fn is_scoped_ipv6(text: &str) -> bool {
 
 /// Accepts host names as resolvers do. RFC 1123 does not allow underscores, but container networks use them.
 fn is_host_name(text: &str) -> bool {
-    let name = text.strip_suffix('.').unwrap_or(text);
+    let name = text.trim_suffix('.');
     let is_label = |label: &str| {
         (1..=LABEL_BYTES_MAX).contains(&label.len())
             && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_')

@@ -626,7 +626,7 @@ fn impairment(reader: &mut TableReader<'_>, kind: &str) -> Result<Impairment, Sc
 fn signed_ms(text: &str) -> Option<i64> {
     let (sign, rest) = match text.strip_prefix('-') {
         Some(rest) => (-1, rest),
-        None => (1, text.strip_prefix('+').unwrap_or(text)),
+        None => (1, text.trim_prefix('+')),
     };
     let ms = i64::try_from(parse_duration(rest.trim())?.as_millis()).ok()?;
     // A step is limited to about a thousand years.

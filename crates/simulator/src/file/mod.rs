@@ -417,5 +417,5 @@ fn modes(reader: &mut TableReader<'_>) -> Result<Vec<Mode>, ScenarioFault> {
 
 fn stem(file: &str) -> &str {
     let name = file.rsplit('/').next().unwrap_or(file);
-    name.strip_suffix(".toml").unwrap_or(name)
+    name.trim_suffix(".toml")
 }

@@ -514,7 +514,7 @@ fn examples(text: &str, prefix: &str) -> Vec<String> {
     let mut blocks = Vec::new();
     let mut block: Option<String> = None;
     for line in text.lines() {
-        let line = line.strip_prefix(prefix).unwrap_or(line);
+        let line = line.trim_prefix(prefix);
         match (&mut block, line.trim()) {
             (None, "```toml") => block = Some(String::new()),
             (Some(_), "```") => blocks.extend(block.take()),

@@ -83,7 +83,7 @@ impl ConsulSettings {
         let is_json = text.trim_start().starts_with('{');
         // HCL also reads JSON with comments and trailing commas.
         let lenient = |error| {
-            let inner = text.trim().strip_prefix('{').and_then(|it| it.strip_suffix('}'));
+            let inner = text.trim().strip_circumfix('{', '}');
             inner.and_then(|it| hcl::parse(it).ok()).ok_or(error)
         };
         let parsed = if is_json { Json::parse_file(text).or_else(lenient) } else { hcl::parse(text) };

@@ -86,7 +86,7 @@ impl PortSwap {
             ));
         };
         self.moves[index].is_restricted &= matches!(host.as_str(), "127.0.0.1" | "localhost");
-        self.copier = Some((index, url.strip_suffix(&format!(":{port}")).unwrap_or(url).to_owned()));
+        self.copier = Some((index, url.trim_suffix(&format!(":{port}")).to_owned()));
         Ok(())
     }
 

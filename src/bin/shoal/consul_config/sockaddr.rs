@@ -109,7 +109,7 @@ pub(super) struct TemplateResult {
 impl TemplateResult {
     /// Returns `None` unless `template` is one pipeline of the functions that are implemented here.
     pub(super) fn evaluate(template: &str, host: &[HostAddress]) -> Option<Self> {
-        let pipeline = template.strip_prefix("{{")?.strip_suffix("}}")?.trim_matches('-');
+        let pipeline = template.strip_circumfix("{{", "}}")?.trim_matches('-');
         let mut result =
             Self { addresses: host.to_vec(), similar_rule: None, is_arbitrary: false, sort_keys: None };
         for stage in stages(pipeline)? {

@@ -1,7 +1,6 @@
 //! A sandbox's private directory and range of addresses, and the description by which others find it.
 
 use anyhow::{Context as _, bail};
-use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use shoal_protocol::model::KeyMaterial;
 use std::collections::BTreeMap;
@@ -62,7 +61,7 @@ pub(super) struct SandboxDirectory {
     /// The middle of its addresses, 127.X.Y.N.
     range: [u8; 2],
     _range_reservation: UnixDatagram,
-    _lock: Flock<File>,
+    _lock: File,
 }
 
 impl SandboxDirectory {
@@ -81,8 +80,8 @@ impl SandboxDirectory {
             .tempdir_in(parent());
         let directory =
             created.with_context(|| format!("cannot create a directory in {}", parent().display()))?;
-        let lock =
-            Flock::lock(File::open(&directory)?, FlockArg::LockExclusive).map_err(|(_, error)| error)?;
+        let lock = File::open(&directory)?;
+        lock.lock()?;
         let key_file = directory.path().join(KEY_FILE);
         fs::write(&key_file, KeyMaterial::from_bytes(rand::random()).to_base64())?;
         fs::set_permissions(key_file, Permissions::from_mode(0o600))?;
@@ -121,7 +120,7 @@ fn own_directories() -> impl Iterator<Item = PathBuf> {
 }
 
 pub(super) fn is_running(path: &Path) -> bool {
-    File::open(path).is_ok_and(|directory| Flock::lock(directory, FlockArg::LockSharedNonblock).is_err())
+    File::open(path).is_ok_and(|directory| directory.try_lock_shared().is_err())
 }
 
 /// Describes the sandbox in the `named` directory, or else this user's only one.

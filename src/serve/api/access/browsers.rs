@@ -84,7 +84,7 @@ impl AccessPolicy {
             return ip.parse::<Ipv6Addr>().is_ok() && is_port(port);
         }
         let (host, port) = authority.find(':').map_or((authority, ""), |at| authority.split_at(at));
-        let host = host.strip_suffix('.').unwrap_or(host);
+        let host = host.trim_suffix('.');
         is_port(port)
             && (host.eq_ignore_ascii_case("localhost")
                 || host.parse::<IpAddr>().is_ok()

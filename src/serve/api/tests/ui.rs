@@ -170,7 +170,7 @@ fn all_referenced_files_exist_and_all_files_are_referenced() {
     let mut named = BTreeSet::from(["index.html"]);
     for (name, body) in files() {
         for word in quoted(text(body)) {
-            let file = word.strip_prefix("./").unwrap_or(word);
+            let file = word.trim_prefix("./");
             let is_file = [".js", ".css", ".svg", ".html"].iter().any(|kind| file.ends_with(kind));
             if is_file && !file.contains(char::is_whitespace) {
                 assert!(there.contains(file), "{name} names {file}");

@@ -234,7 +234,7 @@ impl Response {
                     let (owner, ttl, rtype) = (data.owner(), data.ttl().as_secs(), data.rtype());
                     // The library writes a trailing dot for some names only.
                     let data = data.data().to_string();
-                    let data: Vec<&str> = data.split(' ').map(|w| w.strip_suffix('.').unwrap_or(w)).collect();
+                    let data: Vec<&str> = data.split(' ').map(|w| w.trim_suffix('.')).collect();
                     format!("{owner} {ttl} {class} {rtype} {}", data.join(" "))
                 };
                 records.push(line);

@@ -81,7 +81,7 @@ impl<'a> FoundInstance<'a> {
         if address.is_empty() {
             return InstanceAddress::Node(self.node.record.addr.ip());
         }
-        let bare = address.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(address);
+        let bare = address.strip_circumfix('[', ']').unwrap_or(address);
         bare.parse().map_or(InstanceAddress::Name(address), InstanceAddress::Ip)
     }
 }

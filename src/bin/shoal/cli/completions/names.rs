@@ -125,7 +125,7 @@ _shoal_names() {
     let mut command = "";
     let mut out = String::with_capacity(script.len() + 1_024);
     for line in script.lines() {
-        if let Some(name) = line.trim().strip_prefix('(').and_then(|rest| rest.strip_suffix(')')) {
+        if let Some(name) = line.trim().strip_circumfix('(', ')') {
             command = name;
         }
         let flag =

@@ -230,7 +230,7 @@ fn parse_signal(text: &str) -> Option<i32> {
     if let Ok(number) = text.parse() {
         return Some(number);
     }
-    let name = text.strip_prefix("SIG").unwrap_or(&text);
+    let name = text.trim_prefix("SIG");
     if let Some(offset) = name.strip_prefix("RTMIN+") {
         return offset.parse::<i32>().ok()?.checked_add(SIGRTMIN);
     }

@@ -98,7 +98,7 @@ pub(crate) fn find_engine(
         },
     };
     let text = value.to_string_lossy();
-    let path = text.strip_prefix("unix://").unwrap_or(&text);
+    let path = text.trim_prefix("unix://");
     if !path.starts_with('/') && given.is_none() || path.contains("://") {
         return Err(CliFailure::usage(format!(
             "{source}={text}: expected the path of a Unix socket on this host"

@@ -227,7 +227,7 @@ fn resolve(selector: &[String], schema: Schema, steps: &mut Vec<SelectorStep>) -
 fn parse_int(text: &str) -> Option<i64> {
     let (negative, digits) = match text.strip_prefix('-') {
         Some(digits) => (true, digits),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
+        None => (false, text.trim_prefix('+')),
     };
     let lower = digits.to_ascii_lowercase();
     let (base, digits) = match lower.as_str() {

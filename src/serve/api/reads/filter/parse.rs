@@ -308,7 +308,7 @@ impl<'a> FilterParser<'a> {
         let rest = self.rest();
         let end = rest.find([' ', '\t', '\r', '\n', ')']).unwrap_or(rest.len());
         let text = &rest[..end];
-        let digits = text.strip_prefix('-').unwrap_or(text);
+        let digits = text.trim_prefix('-');
         let (whole, part) = digits.split_once('.').unwrap_or((digits, "0"));
         let all_digits = |s: &str| !s.is_empty() && s.bytes().all(|b| b.is_ascii_digit());
         let leading_zero = whole.len() > 1 && whole.starts_with('0');
