@@ -76,7 +76,7 @@ const SIDE_EFFECTS: &[&str] = &[
 /// Libraries that may be used only in these places.
 const ONLY_IN: &[(&str, &[&str])] = &[
     ("foca", &["core/members/swim/adapter/"]),
-    ("bincode", &["wire/codec.rs", "node/persist/", "serve/history/format.rs"]),
+    ("bincode", &["wire/codec.rs"]),
     ("axum", &["serve/api/", "agent/", "sandbox/", "main.rs"]),
     ("domain", &["serve/dns/"]),
     (

@@ -3,9 +3,8 @@
 //! An agent ignores a catalog that is old or from another boot. Only the boot ID and the timestamps are replaced, so the
 //! records reach the agent as the release encoded them.
 
-use bincode::config::standard;
-use bincode::serde::{decode_from_slice, encode_to_vec};
 use serde::{Deserialize, Serialize};
+use shoal_protocol::wire::codec;
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
@@ -31,25 +30,24 @@ struct ReleasedStamp {
 pub(crate) fn renew(path: &Path) {
     let file = fs::read(path).expect("is readable");
     let (payload, _) = split_frame(file.strip_prefix(MAGIC).expect("has a known format"));
-    let (mut stamp, _): (ReleasedStamp, _) = decode_from_slice(payload, standard()).expect("is a stamp");
+    let mut stamp: ReleasedStamp = codec::decode(payload).expect("is a stamp");
     stamp.boot = xxh3_64(&fs::read("/proc/sys/kernel/random/boot_id").unwrap_or_default());
     stamp.uptime = nix::time::ClockId::CLOCK_MONOTONIC.now().expect("the clock exists").into();
     stamp.unix_time = UNIX_EPOCH.elapsed().expect("is after 1970");
 
-    let uptime = encode_to_vec(stamp.uptime, standard()).expect("is encoded");
+    let uptime = codec::encode(&stamp.uptime);
     let mut blocks = Vec::new();
     let mut rest = &file[STAMP_END..stamp.bytes];
     while !rest.is_empty() {
         let (block, after) = split_frame(rest);
-        let (_, skipped): (Duration, _) =
-            decode_from_slice(block, standard()).expect("starts with an uptime");
-        blocks.extend(frame(&[&uptime, &block[skipped..]].concat()));
+        let (_, records) = codec::decode_prefix::<Duration, STAMP_END>(block).expect("starts with an uptime");
+        blocks.extend(frame(&[&uptime, records].concat()));
         rest = after;
     }
     stamp.bytes = STAMP_END + blocks.len();
     stamp.listing_bytes = stamp.listing_bytes.min(stamp.bytes);
 
-    let mut header = [MAGIC, &frame(&encode_to_vec(&stamp, standard()).expect("is encoded"))].concat();
+    let mut header = [MAGIC, &frame(&codec::encode(&stamp))].concat();
     header.resize(STAMP_END, 0);
     fs::write(path, [header, blocks].concat()).expect("is written");
 }

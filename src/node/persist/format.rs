@@ -4,10 +4,11 @@
 //! magic "SHOALST\n" | format version u32 | payload length u64 | payload | XXH3-128 of everything before
 //! ```
 //!
-//! Integers are little-endian. The payload is encoded with bincode 2 (varint), which only this module uses.
+//! Integers are little-endian. The payload is encoded by [`codec`].
 //! Decoding arbitrary bytes returns a value or a [`Damage`] and never panics. [`super::journal`] describes the
 //! journal's format.
 
+use crate::wire::codec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_128;
@@ -98,21 +99,15 @@ pub(super) fn decode<T: DeserializeOwned>(file: &[u8]) -> Result<T, Damage> {
     }
 }
 
-const fn bincode_config() -> bincode::config::Configuration<
-    bincode::config::LittleEndian,
-    bincode::config::Varint,
-    bincode::config::Limit<PAYLOAD_BYTES_MAX>,
-> {
-    bincode::config::standard().with_limit::<PAYLOAD_BYTES_MAX>()
-}
-
 /// Encodes a value for a payload. The fields of a tuple or a struct follow each other without separators.
 pub(super) fn to_bytes(value: &impl Serialize) -> Result<Vec<u8>, String> {
-    bincode::serde::encode_to_vec(value, bincode_config()).map_err(|e| e.to_string())
+    let mut bytes = Vec::new();
+    codec::try_encode_into(value, &mut bytes)?;
+    Ok(bytes)
 }
 
 pub(super) fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Damage> {
-    let (value, read) = bincode::serde::decode_from_slice(bytes, bincode_config())
-        .map_err(|e| Damage::Payload(e.to_string()))?;
-    if read == bytes.len() { Ok(value) } else { Err(Damage::Payload("bytes are left over".to_owned())) }
+    let (value, rest) =
+        codec::decode_prefix::<T, PAYLOAD_BYTES_MAX>(bytes).map_err(|e| Damage::Payload(e.to_string()))?;
+    if rest.is_empty() { Ok(value) } else { Err(Damage::Payload("bytes are left over".to_owned())) }
 }

@@ -6,7 +6,7 @@
 //! record:  length of the payload u32 | kind u8 | Unix time in ms u64 | name mask u64 | payload
 //! ```
 //!
-//! Integers are little-endian, and payloads are bincode in its standard configuration. A block is written in one call. A
+//! Integers are little-endian, and payloads are encoded by [`codec`]. A block is written in one call. A
 //! reader skips a damaged one by searching for the next magic, which users' text cannot contain because it is not UTF-8.
 //!
 //! The *name mask* is a Bloom filter of the services and the node that a record concerns. With it a query for one
@@ -15,6 +15,7 @@
 //! The payloads are a released format. A later version adds a kind, or fields at the end of a payload that it reads
 //! separately. Readers ignore unknown kinds and trailing bytes.
 
+use crate::wire::codec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -94,8 +95,9 @@ impl BlockBuilder {
         bytes.extend_from_slice(&[0, 0, 0, 0, kind as u8]);
         bytes.extend_from_slice(&at_ms.to_le_bytes());
         bytes.extend_from_slice(&mask.0.to_le_bytes());
-        let length = bincode::serde::encode_into_std_write(payload, bytes, bincode::config::standard())
-            .expect("a payload has plain fields, and memory takes it");
+        let payload_start = bytes.len();
+        codec::encode_into(payload, bytes);
+        let length = bytes.len() - payload_start;
         bytes[start..start + 4].copy_from_slice(&length_bytes(length));
     }
 
@@ -148,8 +150,7 @@ impl RawRecord<'_> {
 
 /// See [`RawRecord::decode`].
 pub(super) fn decode<T: DeserializeOwned>(payload: &[u8]) -> Option<T> {
-    let config = bincode::config::standard().with_limit::<PAYLOAD_BYTES_MAX>();
-    bincode::serde::borrow_decode_from_slice(payload, config).ok().map(|(value, _)| value)
+    codec::decode_prefix::<T, PAYLOAD_BYTES_MAX>(payload).ok().map(|(value, _)| value)
 }
 
 /// The records of a segment, in order. `None` stands for bytes that are no valid block.

@@ -1,28 +1,32 @@
-//! Encodes and decodes all values of the wire format with bincode, always with a limit.
+//! Encodes and decodes all values of the wire format and of stored files with bincode, always with a limit.
 //!
 //! The encoding is bincode 2 with little-endian, variable-length integers. Decoding never allocates more than
-//! `DECODE_BYTES_MAX` and never panics. Trailing bytes are allowed, because a newer version may have
+//! its limit and never panics. On the wire, trailing bytes are allowed, because a newer version may have
 //! appended fields.
+//!
+//! Only this module names bincode. It stays at 2.0.1, because its authors have stopped, and 3.0.0 is only a compile error. If it
+//! ever needs a fix, switch to the maintained fork `cu-bincode`. `tests/vectors` and `tests/releases` show whether the bytes agree.
 
-use bincode::config::{Configuration, Limit, LittleEndian, Varint};
+use bincode::config::standard;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Maximum memory that decoding one value may claim, in bytes.
 pub(crate) const DECODE_BYTES_MAX: usize = 64 * 1024;
 
-const CONFIG: Configuration<LittleEndian, Varint, Limit<DECODE_BYTES_MAX>> =
-    bincode::config::standard().with_limit::<DECODE_BYTES_MAX>();
-
 /// The bytes do not encode a value of the expected type, are truncated, or exceed the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed bytes")]
 pub struct Malformed;
 
-/// Appends `value` to `out`.
+/// Appends `value` to `out`. Fails with the reason if its `Serialize` does.
+pub fn try_encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), String> {
+    bincode::serde::encode_into_std_write(value, out, standard()).map(drop).map_err(|error| error.to_string())
+}
+
+/// Appends `value`, which has only plain fields, to `out`.
 pub fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>) {
-    bincode::serde::encode_into_std_write(value, out, bincode::config::standard())
-        .expect("a wire type always encodes into memory");
+    try_encode_into(value, out).expect("plain fields always encode into memory");
 }
 
 /// Encodes `value`.
@@ -35,7 +39,15 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 /// Decodes one value from the start of `bytes`. Ignores further bytes, which a newer version may have
 /// appended.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malformed> {
-    bincode::serde::decode_from_slice(bytes, CONFIG).map(|(value, _)| value).map_err(|_| Malformed)
+    decode_prefix::<T, DECODE_BYTES_MAX>(bytes).map(|(value, _)| value).map_err(|_| Malformed)
+}
+
+/// Decodes one value of at most `BYTES_MAX` bytes of memory, and returns it with the bytes that follow.
+pub fn decode_prefix<T: DeserializeOwned, const BYTES_MAX: usize>(
+    bytes: &[u8],
+) -> Result<(T, &[u8]), impl std::error::Error + use<T, BYTES_MAX>> {
+    let decoded = bincode::serde::decode_from_slice(bytes, standard().with_limit::<BYTES_MAX>());
+    decoded.map(|(value, read)| (value, &bytes[read..]))
 }
 
 /// Encodes an eight-byte hash or key with a fixed length. The variable-length form would take nine bytes.
