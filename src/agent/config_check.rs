@@ -7,8 +7,7 @@ use super::run::{EXIT_WRONG_USE, write_error};
 use super::{trial, upgrade_notes};
 use crate::client::{Client, default_socket_path, default_socket_path_for};
 use crate::model::{RestartForecast, visible};
-use crate::node::persist::DataDir;
-use shoal_types::api::{ForecastReport, StatusReport};
+use shoal_types::api::ForecastReport;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -81,7 +80,7 @@ fn check_files(args: &AgentArgs, out: &mut dyn Write, err: &mut dyn Write) -> Op
     let warnings = warnings.chain(super::forecast::missing_templates(&config));
     let templates = config.templates().iter().flat_map(|plan| &plan.files);
     let old_templates = templates.filter_map(|file| upgrade_notes::old_template(&file.template));
-    let warnings = warnings.chain(old_templates).chain(upgrade_warnings(&config));
+    let warnings = warnings.chain(old_templates);
     for warning in warnings.chain(config.unusable_join_programs()).chain(config.lack_of_files()) {
         write_warning(err, &warning);
     }
@@ -100,30 +99,6 @@ fn check_files(args: &AgentArgs, out: &mut dyn Write, err: &mut dyn Write) -> Op
         let _ = writeln!(out, "# {line}");
     }
     Some(config)
-}
-
-/// What changes with the next start, if that is an upgrade.
-fn upgrade_warnings(config: &AgentConfig) -> Vec<String> {
-    let changes = upgrade_notes::changes(config);
-    if changes.is_empty()
-        || !installed_version(config).is_some_and(|version| upgrade_notes::is_previous(&version))
-    {
-        return Vec::new();
-    }
-    changes.into_iter().map(|change| format!("after the upgrade, {change}")).collect()
-}
-
-/// The version that has run last with this data directory, or else that of the running agent.
-fn installed_version(config: &AgentConfig) -> Option<String> {
-    if let Some(Ok(Some(saved))) = config.data_dir().map(DataDir::peek) {
-        return Some(saved.agent_version().to_owned());
-    }
-    let socket = agent_sockets(config).next()?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-    let request = async { Client::connect(socket)?.get_with_index::<StatusReport>("/v1/shoal/status").await };
-    let (status, _) =
-        runtime.block_on(async { tokio::time::timeout(FORECAST_MAX, request).await }).ok()?.ok()?;
-    Some(status.versions.shoal)
 }
 
 /// Includes the sockets that commands use, because the change may be to the socket itself.
@@ -213,21 +188,6 @@ mod tests {
         let said = String::from_utf8(err).expect("is text");
         assert!(said.starts_with("shoal: error: command line: bind = \"nowhere\""), "{said}");
         assert!(out.is_empty());
-    }
-
-    #[test]
-    fn changes_of_an_upgrade_are_named_for_the_previous_release_only() {
-        for (release, is_named) in [("5a79473", true), ("8c16ee1", false)] {
-            let directory = tempfile::tempdir().expect("a directory");
-            let state = format!("{}/tests/releases/{release}/state", env!("CARGO_MANIFEST_DIR"));
-            std::fs::copy(state, directory.path().join("state")).expect("is copied");
-            let http = Some("127.0.0.1:8500".to_owned());
-            let args = AgentArgs { http, data_dir: Some(directory.path().into()), ..AgentArgs::default() };
-            let mut err = Vec::new();
-            assert_eq!(config_check(&args, &mut Vec::new(), &mut err), ExitCode::SUCCESS);
-            let said = String::from_utf8(err).expect("is text");
-            assert_eq!(said.contains("after the upgrade, only root"), is_named, "{said}");
-        }
     }
 
     #[test]

@@ -74,7 +74,7 @@ fn many_changes_and_large_answers_are_packed() {
     }
 }
 
-/// Agents, including those of 0.6.0, pack an answer only if the question has this frame.
+/// Agents, including those of the previous release, pack an answer only if the question has this frame.
 #[test]
 fn question_for_records_has_a_held_frame_even_if_nothing_is_held() {
     let mut net = Net::of(2);

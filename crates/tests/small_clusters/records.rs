@@ -195,7 +195,7 @@ mod acceptance {
     }
 }
 
-/// Without field 6, members that run 0.6.0 stop using trees. Without field 7, they do not wait for this node's return marks.
+/// Without field 6, other members stop using trees. Without field 7, they do not wait for this node's return marks.
 #[test]
 fn node_record_says_that_the_node_relays_and_marks_its_returns_whatever_version_it_names() {
     // After an upgrade, the first record names the version of the last run.

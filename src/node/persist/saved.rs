@@ -272,9 +272,7 @@ fn around_entries<'a>(
 /// contain this character.
 const MARK: char = '\u{1}';
 const VERSION_MARK: &str = "\u{1}\u{1}";
-/// Only 0.6.0 reads this, after a rollback. Without it, its first record would say that it does not relay along trees, and its
-/// record of callers would begin anew.
-const RELAY_MARK: &str = "\u{1}\u{2}";
+/// The number 2 is taken, because stored files have it.
 const BOOT_MARK: &str = "\u{1}\u{3}";
 
 /// An instance that is suspended.
@@ -295,7 +293,7 @@ fn read_limit(text: &str) -> Option<(&str, usize)> {
 /// The version in the node's record, which the next run repeats at first, and the boot ID.
 fn run_items(version: &str, boot_id: Option<&str>) -> Vec<String> {
     let boot = boot_id.map(|id| format!("{BOOT_MARK}{id}"));
-    [format!("{VERSION_MARK}{version}"), RELAY_MARK.to_owned()].into_iter().chain(boot).collect()
+    [format!("{VERSION_MARK}{version}")].into_iter().chain(boot).collect()
 }
 
 fn save_service(s: &ServiceRecord) -> SavedService {

@@ -388,7 +388,7 @@ fn reads_format_version_1() {
     let saved = saved_with(3);
     let mut file = format::encode(&saved).expect("encodes");
     // Version 1 lacks the name and the lists at the end.
-    file.truncate(file.len() - 16 - b"\x02n1\x02\x07\x01\x010.6.0\x02\x01\x02\0".len());
+    file.truncate(file.len() - 16 - b"\x02n1\x01\x07\x01\x010.6.0\0".len());
     file[8..12].copy_from_slice(&1_u32.to_le_bytes());
     let payload = file.len() as u64 - 20;
     file[12..20].copy_from_slice(&payload.to_le_bytes());
@@ -457,13 +457,13 @@ fn version_in_the_node_record_is_restored() {
     assert_eq!((saved.agent_version(), saved.restore(MOMENT)), ("0.7.0+a", sample()));
 }
 
-/// After a rollback, 0.6.0 takes its first node record from these items.
+/// After a rollback, the previous release takes its first node record from this item.
 #[test]
-fn state_has_the_version_mark_and_the_relay_mark() {
+fn state_has_the_version_mark() {
     let bytes = format::to_bytes(&saved_with(1)).expect("plain data");
-    // Each item follows its length.
-    let items = b"\x07\x01\x010.6.0\x02\x01\x02";
-    assert!(bytes.windows(items.len()).any(|window| window == items), "{bytes:?}");
+    // The item follows its length.
+    let item = b"\x07\x01\x010.6.0";
+    assert!(bytes.windows(item.len()).any(|window| window == item), "{bytes:?}");
 }
 
 #[test]

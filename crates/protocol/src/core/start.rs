@@ -279,7 +279,7 @@ impl StartDecision {
     }
 }
 
-/// The history with which a run begins. The previous release saves none, so what it may have forgotten is assumed to exist.
+/// The history with which a run begins. Older data directories have none, so what their keyring may have forgotten is assumed to exist.
 fn recall_history(saved: &SavedMembership, wanted: &WantedMembership, has_moved: bool) -> KeyHistory {
     let mut history = saved.key_history.clone().unwrap_or_default();
     let Some(ring) = &saved.keyring else { return KeyHistory::default() };

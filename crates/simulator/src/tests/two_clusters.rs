@@ -672,7 +672,7 @@ fn key_file_that_has_missed_many_rotations_never_brings_its_key_back() {
         (0..20).for_each(|_| world.rotate(0));
         let current = std::mem::replace(&mut world.configs[0].keys, first_file)[0].id();
         for n in STAFF {
-            // The previous release saves no history.
+            // Older data directories have no history.
             world.hosts.get_mut(&n).expect("is a host").disk.membership.key_history.take_if(|_| !has_history);
             world.start(n);
             world.pass(3);

@@ -99,7 +99,6 @@ pub struct ZoneConcentration {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct UnusedServices {
     pub unused: Vec<UnusedService>,
-    #[serde(default)]
     pub used_only_by: Vec<BroadlyUsedService>,
 }
 

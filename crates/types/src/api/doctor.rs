@@ -8,17 +8,11 @@ use serde::{Deserialize, Serialize};
 pub struct DoctorResponse {
     #[serde(flatten)]
     pub examination: Examination,
-    #[serde(default)]
     pub certificate_defects: Vec<String>,
-    #[serde(default)]
     pub consul_servers: Vec<ServerDiagnosis>,
-    #[serde(default)]
     pub restart: RestartForecast,
-    #[serde(default)]
     pub refusals: Vec<RefusalEntry>,
-    #[serde(default)]
     pub restricts_changes: bool,
-    #[serde(default)]
     pub warnings: Vec<String>,
 }
 
@@ -46,13 +40,10 @@ pub struct RestartForecast {
     /// The other differences.
     pub needs_restart: Vec<String>,
     /// What the next start would do.
-    #[serde(default)]
     pub plan: Option<String>,
     /// The live cluster that it would leave.
-    #[serde(default)]
     pub leaves_cluster: Option<String>,
     /// The changes whose effect is unknown.
-    #[serde(default)]
     pub untested: Vec<String>,
 }
 
@@ -106,7 +97,6 @@ pub struct RefusalEntry {
     pub first_unix_ms: u64,
     pub last_unix_ms: u64,
     /// Whether this is a registration, and a later one of the same service has succeeded.
-    #[serde(default)]
     pub registered_since: bool,
 }
 
@@ -116,6 +106,5 @@ pub struct ServerDiagnosis {
     pub url: String,
     /// Why the server cannot serve requests.
     pub problem: Option<String>,
-    #[serde(default)]
     pub refuses_token: bool,
 }

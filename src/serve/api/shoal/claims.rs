@@ -1,7 +1,6 @@
 //! `/v1/shoal/holders`: processes claim an instance of this host, repeat the claim as their heartbeat, and release it.
 //!
-//! The rules are in `core::local::holders`. Nothing here may respond with 404, because the clients of 0.6.0 would then
-//! fall back to Consul's calls with parameters that this agent refuses.
+//! The rules are in `core::local::holders`.
 
 use crate::model::{
     CheckDefinition, CheckKind, CheckStatus, ClaimResponse, CrashCause, Holder, HolderClaim, HolderCommand,
