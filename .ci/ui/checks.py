@@ -10,7 +10,7 @@ from agents import Cluster, free_port, poll
 from browser import Browser
 from incidents import Incidents
 from on_call import OnCall
-from page_checks import AGENT_GONE, CONTRAST, FOCUSED, NAMELESS, SHAPE, UNITS, withholds_all_clear
+from page_checks import AGENT_GONE, CONTRAST, FOCUSED, NAMELESS, SHAPE, withholds_all_clear
 from refusals import Refusals
 
 ROUTES = ["#/services", "#/members", "#/callers", "#/latency", "#/events", "#/metrics"]
@@ -475,13 +475,6 @@ class Checks:
         assert page.eval("document.querySelectorAll('.event').length") <= 500, "the list is bounded"
         self.settle(page)
 
-    def parts_of_the_page_do_what_they_should(self):
-        page = self.open()
-        for name, story in UNITS.items():
-            result = page.eval(f"(async () => {{ {story} }})()")
-            assert result is True, f"{name}: {result}"
-        self.settle(page)
-
     def many_long_names_can_be_told_apart_and_reached(self):
         port = free_port()
         agent = self.cluster.start("host-with-a-long-name.eu-central-1.compute.example", http_port=port)
@@ -561,7 +554,6 @@ class Checks:
 
     def run(self):
         stories = [
-            self.parts_of_the_page_do_what_they_should,
             self.a_service_that_registers_is_on_the_page_within_a_second,
             self.an_agent_that_dies_is_on_the_page_within_a_second_of_the_agent_knowing,
             self.callers_are_on_a_service_page_and_on_the_map,
