@@ -30,7 +30,7 @@ spec:
     spec:
       containers:
         - name: web
-          image: nginx:1.27
+          image: nginx:1.31
           ports:
             - { name: http, containerPort: 80 }
           readinessProbe:

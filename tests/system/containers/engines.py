@@ -17,7 +17,7 @@ COMMAND_TIMEOUT_S = 600
 
 CONTAINERFILE = ROOT / "packaging/Containerfile"
 # The image on which it builds.
-BASE = "debian:bookworm-slim"
+BASE = "debian:trixie-slim"
 
 IMAGE = "example.org/shop/web:1"
 # Serves $PAGE or its host name on each of $PORTS. After the signal to stop, it serves for $LINGER seconds.
