@@ -49,7 +49,7 @@ enum ListenerState {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Confirmation {
+enum RefusalTestState {
     Due,
     Running,
     Done,
@@ -58,7 +58,7 @@ enum Confirmation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct MissingListener {
     since: Instant,
-    confirmation: Confirmation,
+    confirmation: RefusalTestState,
     /// A listener of the port that callers cannot reach.
     elsewhere: Option<IpAddr>,
     /// It was there before, so it may be restarting.
@@ -105,13 +105,13 @@ impl WatchedInstance {
             ListenerState::Missing(missing) if missing.elsewhere == elsewhere => return,
             ListenerState::Missing(missing) => ListenerState::Missing(MissingListener {
                 elsewhere,
-                confirmation: Confirmation::Due,
+                confirmation: RefusalTestState::Due,
                 ..missing
             }),
             ListenerState::Unseen | ListenerState::MaybeForwarded { .. } | ListenerState::Listening => {
                 ListenerState::Missing(MissingListener {
                     since: now,
-                    confirmation: Confirmation::Due,
+                    confirmation: RefusalTestState::Due,
                     elsewhere,
                     has_listened: self.state == ListenerState::Listening,
                     is_withdrawn: false,
@@ -209,7 +209,7 @@ impl WatchedInstances {
             let is_own = instance.address.ip.is_some_and(|ip| ip == node_ip || ip.is_loopback());
             instance.state = ListenerState::Missing(MissingListener {
                 since: now,
-                confirmation: Confirmation::Due,
+                confirmation: RefusalTestState::Due,
                 elsewhere: None,
                 has_listened: true,
                 is_withdrawn: was_withdrawn || (has_rebooted && is_own),
@@ -281,9 +281,9 @@ impl WatchedInstances {
         for (id, instance) in &self.instances {
             let ListenerState::Missing(missing) = instance.state else { continue };
             let is_due = match missing.confirmation {
-                Confirmation::Due => true,
-                Confirmation::Running => false,
-                Confirmation::Done => repeats,
+                RefusalTestState::Due => true,
+                RefusalTestState::Running => false,
+                RefusalTestState::Done => repeats,
             };
             if !is_due {
                 continue;
@@ -307,7 +307,7 @@ impl WatchedInstances {
             if let Some(ListenerState::Missing(missing)) =
                 self.instances.get_mut(&test.id).map(|known| &mut known.state)
             {
-                missing.confirmation = Confirmation::Running;
+                missing.confirmation = RefusalTestState::Running;
             }
         }
         tests
@@ -333,13 +333,13 @@ impl WatchedInstances {
     pub(super) fn handle_outcome(&mut self, (test, result): &RefusalOutcome) {
         let instance = self.instances.get_mut(&test.id);
         let Some(instance) = instance.filter(|instance| instance.address == test.address) else { return };
-        let ListenerState::Missing(missing @ MissingListener { confirmation: Confirmation::Running, .. }) =
+        let ListenerState::Missing(missing @ MissingListener { confirmation: RefusalTestState::Running, .. }) =
             &mut instance.state
         else {
             return;
         };
         let was_withdrawn = missing.is_withdrawn;
-        missing.confirmation = Confirmation::Done;
+        missing.confirmation = RefusalTestState::Done;
         missing.is_withdrawn = match result {
             ConnectionResult::Accepted => false,
             ConnectionResult::Refused => true,

@@ -150,7 +150,7 @@ impl Keys {
         self.key_search.as_ref().is_some_and(|search| search.has_responded(addr))
     }
 
-    /// Whether `addr` is that of a member that was live when this agent last stopped.
+    /// Whether the member at `addr` was live when this agent last stopped.
     pub(crate) fn was_fellow(&self, addr: SocketAddr) -> bool {
         self.key_search.as_ref().is_some_and(|search| search.is_fellow(addr))
     }

@@ -1,6 +1,6 @@
 //! The local instances that were removed because their process crashed, from which this node's [crash list](crash_list) is written.
 //!
-//! Each crash sends the whole list to every member, so a new crash first drops those of an earlier incident. No timer is
+//! Each crash sends the whole list to every member, so a new crash first drops the entries of an earlier incident. No timer is
 //! needed, because the list matters only when an instance is deleted, and each deletion updates it first.
 
 use crate::model::{CrashCause, InstanceId, Instant};

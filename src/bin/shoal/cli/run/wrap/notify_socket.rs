@@ -115,7 +115,7 @@ impl NotifySocket {
 
 /// The directories to try, best first.
 ///
-/// Whoever can reach the manager's socket can also reach one next to it. Any user can reach `/dev/shm` and `/tmp`.
+/// A process that can reach the manager's socket can also reach one next to it. Any user can reach `/dev/shm` and `/tmp`.
 /// `/dev/shm` stays writable under `ProtectSystem=strict` and in read-only containers, and a command is less likely to empty or
 /// replace it. The rest come last because they may be closed to a server that drops its privileges. A runtime directory may also
 /// be emptied by the server, or removed when another unit that shares it stops.
