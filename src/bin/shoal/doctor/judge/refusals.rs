@@ -86,7 +86,7 @@ mod tests {
     fn refusal(kind: &str, method: &str, count: u64) -> RefusalEntry {
         let entry = serde_json::json!({
             "kind": kind, "caller": "uid 7", "method": method, "endpoint": "/", "service": "web", "status": 400,
-            "reason": "why", "count": count, "first_unix_ms": 0, "last_unix_ms": 0,
+            "reason": "why", "count": count, "first_unix_ms": 0, "last_unix_ms": 0, "registered_since": false,
         });
         serde_json::from_value(entry).expect("is valid")
     }
