@@ -28,7 +28,7 @@ use crate::model::{
     Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, MigrationNotice, NodeKey, NodeRecord,
 };
 use crate::wire::Frame;
-use crate::wire::frame::Digest;
+use crate::wire::frame::{Digest, Liveness};
 use crate::wire::keyring::SharedKeyring;
 use file_rotation::{FileRotation, RotationEvidence, RotationObstacle, RotationStep, SilentHost};
 use history::KeyHistory;
@@ -156,18 +156,18 @@ impl Keys {
     }
 
     /// The hosts that a switch to the key file would lock out. One that has the file follows the switch when it returns.
-    fn silent_hosts(
-        &self,
-        unknown: &[SocketAddr],
-        cluster: KeyEvidence<'_>,
-        now: Instant,
-    ) -> Vec<SilentHost> {
+    fn silent_hosts(&self, unknown: &[SocketAddr], cluster: KeyEvidence<'_>, cx: &Cx) -> Vec<SilentHost> {
         let Some(rotation) = &self.file_rotation else { return Vec::new() };
         let (peers, mut hosts) = (cluster.members.peers(), Vec::new());
-        for (key, peer) in peers.failed() {
+        let (live, now) = (other_members(cluster, cx), cx.now);
+        // A member that has just returned is live for SWIM, but is shown as failed until its table has arrived.
+        for (key, peer) in
+            peers.iter().filter(|(key, peer)| peer.state != Liveness::Left && !live.contains(key))
+        {
             let node = cluster.catalog.node_record(key);
             let has_file = node.as_ref().is_some_and(|node| rotation.is_offered_by(node));
-            if !has_file && !peers.is_live_at(peer.addr) && !self.has_seen_file_at(peer.addr) {
+            let is_superseded = !peer.state.is_live() && peers.is_live_at(peer.addr);
+            if !has_file && !is_superseded && !self.has_seen_file_at(peer.addr) {
                 let name = node.map_or_else(|| peer.addr.to_string(), |node| node.name.to_string());
                 hosts.push(SilentHost { name, silent_for: peer.in_state_for(now) });
             }
@@ -275,7 +275,7 @@ impl Keys {
         cluster: KeyEvidence<'_>,
         cx: &mut Cx,
     ) {
-        let silent = self.silent_hosts(unknown, cluster, cx.now);
+        let silent = self.silent_hosts(unknown, cluster, cx);
         let (Some(rotation), Some(search), Some(sealing)) =
             (&mut self.file_rotation, &self.key_search, &mut self.sealing)
         else {

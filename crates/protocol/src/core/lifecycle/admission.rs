@@ -237,7 +237,7 @@ impl Lifecycle {
         let join: Vec<SocketAddr> = self.join.given().chain(self.printed.sample()).filter(is_other).collect();
         let live = lower.members.iter(cx).filter(|member| member.status.is_live());
         let mut members: BTreeSet<SocketAddr> = live.map(|member| member.addr).filter(is_other).collect();
-        for (_, peer) in lower.members.peers().failed() {
+        for (_, peer) in lower.members.peers().iter().filter(|(_, peer)| peer.state != Liveness::Left) {
             if peer.in_state_for(cx.now) < SILENCE_MAX && !lower.keys.has_seen_file_at(peer.addr) {
                 members.insert(peer.addr);
             }

@@ -33,6 +33,7 @@ impl TwoClusters {
 
     fn restart_each(&mut self, hosts: &[u16]) {
         for n in hosts {
+            self.log.push(format!("n{n} restarts"));
             self.start(*n);
             self.pass(3);
         }
@@ -41,6 +42,8 @@ impl TwoClusters {
     fn assert_together_with(&self, hosts: &[u16], id: KeyId) {
         for n in hosts {
             assert_eq!(self.keys_of(*n), [id], "n{n}\n{}", self.story());
+        }
+        for n in hosts {
             let is_alive = |m: &u16| self.agent(*n).member(key(*m)).is_some_and(|peer| peer.status.is_live());
             assert!(hosts.iter().all(is_alive), "n{n} misses a member\n{}", self.story());
         }
@@ -49,7 +52,8 @@ impl TwoClusters {
 
 #[test]
 fn outages_during_a_rollout_lock_no_host_out() {
-    for seed in shoal_testkit::seeds(0..200) {
+    // In seed 41, an agent reviews the rollout while the return of a member is not shown yet.
+    for seed in shoal_testkit::seeds(0..200).chain([41]) {
         let (mut world, old, new) = TwoClusters::before_rollout(seed);
         let mut order = FLEET;
         order.shuffle(&mut world.rng);
