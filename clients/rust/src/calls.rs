@@ -9,8 +9,8 @@ use http::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use shoal_types::InstanceCause;
 use shoal_types::api::KeyCensus;
-use shoal_types::{LOOPBACK_CHECK, STANDBY_CHECK};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -325,7 +325,9 @@ impl Client {
         let mut instances: Vec<Instance> = self.get(&path).await?;
         // These say how lookups from this host treat an instance, and not how healthy it is.
         for instance in &mut instances {
-            instance.checks.retain(|check| ![STANDBY_CHECK, LOOPBACK_CHECK].contains(&check.id.as_str()));
+            instance
+                .checks
+                .retain(|check| InstanceCause::ALL.iter().all(|cause| cause.check_id() != check.id));
         }
         if let Some(node) = &query.node {
             instances.retain(|instance| instance.node.name.eq_ignore_ascii_case(node));

@@ -1,6 +1,6 @@
 //! Prepares a list of instances once, so that choosing one costs the same however long the list is.
 
-use super::{Endpoint, RankedInstance, random};
+use super::{Endpoint, InstanceCause, RankedInstance, random};
 use std::borrow::Borrow;
 
 /// Instances with the same rank.
@@ -59,8 +59,8 @@ pub(super) struct ChoiceGroups {
 impl ChoiceGroups {
     pub(super) fn new(found: &[RankedInstance]) -> Self {
         let is_preferred =
-            |ranked: &&RankedInstance| ranked.left_out.as_deref().is_none_or(|why| why == "warning");
-        let is_standby = |ranked: &&RankedInstance| ranked.left_out.as_deref() == Some("standby");
+            |ranked: &&RankedInstance| ranked.left_out.is_none_or(|why| why == InstanceCause::Warning);
+        let is_standby = |ranked: &&RankedInstance| ranked.left_out == Some(InstanceCause::Standby);
         let mut groups = Endpoint::groups_of(found.iter().filter(|ranked| !is_standby(ranked)));
         let primary_groups = groups.len();
         groups.extend(Endpoint::groups_of(found.iter().filter(is_standby)));

@@ -74,7 +74,8 @@ pub use service::{CheckSpec, IntoTtl, Service};
 #[doc(inline)]
 pub use shoal_types as model;
 pub use shoal_types::{
-    Check, CheckStatus, Health, MemberStatus, OnAgentFailure, format_duration, parse_duration,
+    Check, CheckStatus, Health, InstanceCause, MemberStatus, OnAgentFailure, Usability, format_duration,
+    parse_duration,
 };
 pub use socket::{default_socket_path, default_socket_path_for};
 pub use watch::{

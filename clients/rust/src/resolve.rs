@@ -1,6 +1,6 @@
 use super::address::authority;
 use super::choices::{ChoiceGroups, RankGroup};
-use super::{Client, Error, Health, Instance, Query, random};
+use super::{Client, Error, Health, Instance, InstanceCause, Query, Usability, random};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -14,12 +14,21 @@ pub struct RankedInstance {
     /// 0 if nothing better passes, or if it was not compared. Instances with higher numbers are fallbacks, in this order.
     #[serde(rename = "Rank", default)]
     pub rank: u32,
-    /// Why it is a fallback: `standby`, `silent`, `flapping`, `zone`, `overflow` or `warning`.
+    /// Why it is a fallback.
     #[serde(rename = "LeftOut", default)]
-    pub left_out: Option<String>,
+    pub left_out: Option<InstanceCause>,
     /// Its share of the traffic within its group. `None` if it was not compared, for example because it is not usable.
     #[serde(rename = "Weight", default)]
     pub weight: Option<u32>,
+    /// Whether lookups may return it. `None` from an agent before 0.8.0.
+    #[serde(rename = "Verdict", default)]
+    pub verdict: Option<Usability>,
+    /// What is wrong with it, whatever the request.
+    #[serde(rename = "Cause", default)]
+    pub cause: Option<InstanceCause>,
+    /// Whether its service has a single writer.
+    #[serde(rename = "SingleWriter", default)]
+    pub single_writer: bool,
 }
 
 /// The address of one usable instance of a service. Displays as [`join`](Self::join) writes it.

@@ -9,7 +9,9 @@ pub const NODE_MAINTENANCE: &str = "_node_maintenance";
 pub const SERVICE_MAINTENANCE_PREFIX: &str = "_service_maintenance:";
 
 /// The combined result of several checks of an instance or a node, ordered from best to worst.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
     /// All checks are passing, or there are none.
@@ -17,6 +19,7 @@ pub enum Health {
     /// At least one check is warning. The instance may still be used.
     Warning,
     /// At least one check is critical, or the node failed. The instance must not be used.
+    #[default]
     Critical,
     /// The node or the instance is in maintenance. The instance must not be used.
     Maintenance,
@@ -31,6 +34,12 @@ impl Health {
             Self::Critical => "critical",
             Self::Maintenance => "maintenance",
         }
+    }
+
+    /// The inverse of [`Self::as_str`].
+    pub fn parse(word: &str) -> Option<Self> {
+        let all = [Self::Passing, Self::Warning, Self::Critical, Self::Maintenance];
+        all.into_iter().find(|health| health.as_str() == word)
     }
 
     /// The health that results from one check, given its id and status.

@@ -20,6 +20,7 @@ mod network_facts;
 mod on_agent_failure;
 mod preference;
 mod text;
+mod verdict;
 
 pub use check::Check;
 #[doc(hidden)]
@@ -40,5 +41,6 @@ pub use member_status::MemberStatus;
 #[cfg(feature = "admin")]
 pub use network_facts::{JoinProgramFacts, NetworkFacts, PathSample, RefusedSend, RegistrarFacts};
 pub use on_agent_failure::OnAgentFailure;
-pub use preference::{ALL_INSTANCES_KEY, LOOPBACK_CHECK, PRIORITY_KEY, SINGLE_WRITER_KEY, STANDBY_CHECK};
+pub use preference::{ALL_INSTANCES_KEY, PRIORITY_KEY, SINGLE_WRITER_KEY};
 pub use text::unquoted;
+pub use verdict::{InstanceCause, Usability};

@@ -7,8 +7,3 @@ pub const PRIORITY_KEY: &str = "shoal-priority";
 pub const ALL_INSTANCES_KEY: &str = "shoal-all-instances";
 /// `true` if lookups of the service return an instance only while it is the only one that passes.
 pub const SINGLE_WRITER_KEY: &str = "shoal-single-writer";
-
-/// The ID of the critical check that `/v1/health/service` adds to a standby while it waits.
-pub const STANDBY_CHECK: &str = "_standby";
-/// The ID of the critical check that `/v1/health/service` adds to another host's instance at a loopback address.
-pub const LOOPBACK_CHECK: &str = "_loopback";

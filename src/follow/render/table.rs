@@ -413,7 +413,7 @@ fn instance_row(RankedInstance { instance, rank, weight, left_out, .. }: RankedI
         weight: weight.unwrap_or(if health == Health::Warning { weights.warning } else { weights.passing }),
         health: health.as_str().to_owned(),
         rank,
-        left_out: left_out.unwrap_or_default(),
+        left_out: left_out.map(|cause| cause.to_string()).unwrap_or_default(),
     }
 }
 

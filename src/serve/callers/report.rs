@@ -198,7 +198,7 @@ impl FinishedSurvey<'_> {
         let (zone, in_zone) = by_zone.into_iter().find(|(_, count)| 2 * count > hosts.len())?;
 
         let usable =
-            self.view.instances_of(service).filter(|(node, it)| node.instance_health(it).is_usable());
+            self.view.instances_of(service).filter(|(node, it)| self.view.verdict(node, it).is_usable());
         let mut instances: Vec<_> = usable.collect();
         // Standbys take no load.
         let best = instances.iter().map(|(_, it)| it.record.priority()).min()?;

@@ -213,7 +213,7 @@ impl ServiceRecords {
         budget: usize,
     ) -> Option<Self> {
         request.family = wanted.family();
-        let kept = self.kept.update(view, &request, budget, |found, _| {
+        let kept = self.kept.update(view, &request, budget, |found| {
             Arc::new(RecordPiece::new(found, wanted, view, options))
         })?;
         let pieces: Vec<_> = kept.pieces().cloned().collect();

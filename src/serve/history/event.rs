@@ -8,7 +8,8 @@ use crate::client::Endpoint;
 use crate::model::{Health, MemberStatus, ServiceHealth, without_passwords};
 use crate::view::{Change, ChangeKind, Check, EventName, Instance, MemberView, Node, View};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use shoal_types::api::{HistoryEntry, explain_exclusion, instance_name};
+use shoal_types::InstanceCause;
+use shoal_types::api::{HistoryEntry, instance_name};
 use std::time::Duration;
 
 const LAST_RESORT: &str = "last-resort";
@@ -272,9 +273,12 @@ impl HistoryEvent {
             EventName::InstanceHealth => format!("became {status}"),
             EventName::InstanceNodeUpdated => "had its node updated".into(),
             EventName::InstanceExcluded => {
-                format!("is no longer returned, because {}", explain_exclusion(reason))
+                format!(
+                    "is no longer returned, because {}",
+                    InstanceCause::parse(reason).map_or("", InstanceCause::explanation)
+                )
             }
-            EventName::InstanceIncluded if reason == "standby" => {
+            EventName::InstanceIncluded if reason == InstanceCause::Standby.as_str() => {
                 "is now returned: the standby took over".into()
             }
             EventName::InstanceIncluded => "is now returned".into(),

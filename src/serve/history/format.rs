@@ -35,7 +35,7 @@ pub(super) enum RecordKind {
     Event = 1,
     /// The same for a gap, which a query needs even if it began before the query's range.
     Gap = 2,
-    /// [`InstanceState`](super::InstanceState).
+    /// [`InstanceState`](super::InstanceState), and then the word for its cause.
     State = 3,
     /// The [`InstanceKey`](super::state::InstanceKey) of an instance that is gone.
     Gone = 4,
@@ -128,7 +128,7 @@ pub(super) struct RawRecord<'a> {
     kind: u8,
     pub(super) at_ms: u64,
     pub(super) mask: NameMask,
-    payload: &'a [u8],
+    pub(super) payload: &'a [u8],
 }
 
 impl RawRecord<'_> {

@@ -267,7 +267,7 @@ fn replay(segment: &[u8], service: &str, at_ms: u64) -> Result<PastService, NotC
         } else if record.at_ms > at_ms || !record.mask.may_contain(mask) {
             continue;
         } else if record.is(RecordKind::State) {
-            states.extend(record.decode::<InstanceState>().map(|state| (state.key(), state)));
+            states.extend(InstanceState::decode(record.payload).map(|state| (state.key(), state)));
         } else if record.is(RecordKind::Health) {
             if let Some((_, name, is_single)) =
                 record.decode::<HealthRecord>().filter(|(of, ..)| of == service)

@@ -13,6 +13,7 @@ use super::resume::PreviousRun;
 use super::state::InstanceState;
 use super::store::SegmentStore;
 use crate::host::edge::task;
+use crate::model::InstanceCause;
 use crate::model::Instant;
 use crate::node::clock::Clock;
 use crate::view::{EventName, Folded, RoutedInstance, RoutingChange, RoutingTracker, View, pair_instances};
@@ -301,7 +302,8 @@ impl HistoryRecorder {
                 return None;
             }
         };
-        let is_same = (old.health, old.exclusion, old.weight) == (new.health, new.exclusion, new.weight)
+        let is_same = (old.health, old.exclusion, old.cause, old.weight)
+            == (new.health, new.exclusion, new.cause, new.weight)
             && Arc::ptr_eq(&old.instance, &new.instance)
             && Arc::ptr_eq(&old.node.record, &new.node.record)
             && (Arc::ptr_eq(&old.node, &new.node)
@@ -315,12 +317,14 @@ impl HistoryRecorder {
         }
         let (name, reason) = match (old.exclusion, new.exclusion) {
             _ if !old.health.is_usable() || !new.health.is_usable() => return None,
-            (None, Some(reason)) => (EventName::InstanceExcluded, reason),
+            (None, Some(reason)) => (EventName::InstanceExcluded, reason.as_str()),
             // A promotion is no failover.
-            (Some("standby"), None) if new.instance.record.priority() < old.instance.record.priority() => {
+            (Some(InstanceCause::Standby), None)
+                if new.instance.record.priority() < old.instance.record.priority() =>
+            {
                 (EventName::InstanceIncluded, "")
             }
-            (Some(reason), None) => (EventName::InstanceIncluded, reason),
+            (Some(reason), None) => (EventName::InstanceIncluded, reason.as_str()),
             _ => return None,
         };
         Some(HistoryEvent { reason: reason.to_owned(), detail: String::new(), ..state.event(name, at_ms) })

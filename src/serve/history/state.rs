@@ -1,11 +1,12 @@
 //! The state of an instance with its routing, as the history stores it and as all views show it.
 
 use super::event::HistoryEvent;
+use super::format::decode;
 use crate::client::Endpoint;
-use crate::model::{Health, PortTrouble, ServiceLocality, shorten_output, without_passwords};
+use crate::model::{Health, InstanceCause, PortTrouble, ServiceLocality, shorten_output, without_passwords};
 use crate::view::{Check, EventName, Instance, Node, RoutedInstance};
 use serde::{Deserialize, Serialize};
-use shoal_types::api::{PortFinding, Routing, RoutingRow, explain_exclusion};
+use shoal_types::api::{PortFinding, Routing, RoutingRow};
 
 /// Bytes of a check's output in the state of an instance. The event of the check has more.
 const DETAIL_BYTES_MAX: usize = 600;
@@ -28,6 +29,9 @@ pub(crate) struct InstanceState {
     pub(super) zone: String,
     pub(super) priority: u16,
     pub(super) weight: u16,
+    /// The cause of its verdict, which versions before 0.8.0 did not record. See [`Self::payload`].
+    #[serde(skip)]
+    cause: Option<InstanceCause>,
 }
 
 impl From<&RoutedInstance> for InstanceState {
@@ -47,12 +51,13 @@ impl From<&RoutedInstance> for InstanceState {
             port: record.port,
             tags: instance.record.tags().map(str::to_owned).collect(),
             status: routed.health.as_str().to_owned(),
-            exclusion: routed.exclusion.unwrap_or_default().to_owned(),
+            exclusion: routed.exclusion.map_or("", InstanceCause::as_str).to_owned(),
             detail: node.cause_for(instance).map(explain_health).unwrap_or_default(),
             region,
             zone,
             priority: instance.record.priority(),
             weight: routed.weight,
+            cause: routed.cause,
         }
     }
 }
@@ -69,6 +74,17 @@ pub(super) fn instance_key(service: &str, node: &str, id: &str) -> InstanceKey {
 }
 
 impl InstanceState {
+    pub(super) fn payload(&self) -> impl Serialize {
+        (self, self.cause.map_or("", InstanceCause::as_str))
+    }
+
+    pub(super) fn decode(payload: &[u8]) -> Option<Self> {
+        match decode::<(Self, String)>(payload) {
+            Some((state, cause)) => Some(Self { cause: InstanceCause::parse(&cause), ..state }),
+            None => decode(payload),
+        }
+    }
+
     pub(super) fn key(&self) -> InstanceKey {
         instance_key(&self.service, &self.node, &self.id)
     }
@@ -108,37 +124,31 @@ pub(crate) fn port_finding(node: &Node, instance: &Instance) -> Option<PortFindi
         Some(PortTrouble::Hung) => Some(PortFinding::Hung),
         Some(PortTrouble::Closed) => Some(PortFinding::Closed),
         Some(PortTrouble::Abandoned) => Some(PortFinding::Abandoned),
-        None => (!node.substitute(instance)?.is_held).then_some(PortFinding::Open),
+        None => node.substitute(instance)?.last_resort.is_none().then_some(PortFinding::Open),
     }
 }
 
-pub(crate) fn routing_of(node: &Node, instance: &Instance, exclusion: Option<&str>) -> Routing {
+/// Completes `routing` with the place of the instance.
+pub(crate) fn routing_of(node: &Node, instance: &Instance, routing: Routing) -> Routing {
     let locality = ServiceLocality::of_instance(&instance.record, &node.record);
-    routing_from(exclusion, locality, instance.record.priority())
+    with_place(routing, locality, instance.record.priority())
 }
 
-fn routing_from(
-    exclusion: Option<&str>,
-    ServiceLocality { region, zone }: ServiceLocality,
-    priority: u16,
-) -> Routing {
+fn with_place(routing: Routing, ServiceLocality { region, zone }: ServiceLocality, priority: u16) -> Routing {
     Routing {
-        port_check: None,
-        returned: exclusion.is_none(),
-        left_out: exclusion.map(str::to_owned),
-        why: exclusion.map(|reason| explain_exclusion(reason).to_owned()),
         region: (!region.is_empty()).then_some(region),
         zone: (!zone.is_empty()).then_some(zone),
         priority,
+        ..routing
     }
 }
 
 impl From<InstanceState> for RoutingRow {
     fn from(state: InstanceState) -> Self {
-        let InstanceState { service, node, id, address, port, tags, status, weight, region, zone, .. } =
-            state;
-        let exclusion = Some(state.exclusion.as_str()).filter(|reason| !reason.is_empty());
-        let routing = routing_from(exclusion, ServiceLocality { region, zone }, state.priority);
+        let InstanceState { service, node, id, address, port, tags, weight, region, zone, .. } = state;
+        let routing = Routing::new(InstanceCause::parse(&state.exclusion), state.cause);
+        let routing = with_place(routing, ServiceLocality { region, zone }, state.priority);
+        let status = Health::parse(&state.status).unwrap_or_default();
         let reason = Some(without_passwords(&state.detail).into_owned()).filter(|detail| !detail.is_empty());
         Self { node, id, service, address, port, tags, weight, status, reason, last_resort: false, routing }
     }

@@ -85,10 +85,10 @@ pub use registrars::{REPLACED_OUTPUT, RegistrarKind, RegistrarTrouble, STATE_TTL
 pub use secrets::{names_secret, without_keys, without_passwords};
 pub use service::{Port, ServiceDefinition, ServiceRecord, TaggedAddress, Weights};
 pub use shoal_types::api::{
-    CrashCause, CrashReport, HealthReport, MIGRATION_CUT_OFF_MS, RestartForecast, ServiceHealth,
-    WriterReport, phrases,
+    CrashCause, CrashReport, HealthReport, MIGRATION_CUT_OFF_MS, RestartForecast, ReturnedCounts, Routing,
+    ServiceHealth, WriterReport, phrases,
 };
-pub use shoal_types::{ALL_INSTANCES_KEY, PRIORITY_KEY, SINGLE_WRITER_KEY};
+pub use shoal_types::{ALL_INSTANCES_KEY, InstanceCause, PRIORITY_KEY, SINGLE_WRITER_KEY, Usability};
 pub use tagged_urls::{is_url, tagged_urls};
 pub use text::{abridged, is_hidden, visible, visible_json, visible_line};
 pub use text_rules::{TextError, fault_in_dns, is_host, is_line, is_loopback};

@@ -396,7 +396,11 @@ fn heeds_critical_checks(agent: &Agent, view: &View, owner: &JudgedHost<'_>) -> 
         let applies = |id: &str| check.service_id.as_ref().is_none_or(|of| of.as_str() == id);
         let mut concerned = node.instances.values().filter(|instance| applies(instance.record.id()));
         if check.status == CheckStatus::Critical
-            && let Some(instance) = concerned.find(|instance| node.health_of(instance, true).is_usable())
+            && let Some(instance) = concerned.find(|instance| {
+                node.checks_for(instance, true)
+                    .chain(instance.checks.values())
+                    .all(|check| check.health().is_usable())
+            })
         {
             return Err(format!(
                 "returns {}, but knows that its check {} is critical",

@@ -29,6 +29,8 @@ responses! {
         #[serde(deserialize_with = "null_as_default")]
         restarting: bool,
         silent: bool,
+        /// It has failed, and is one of many hosts that come and go.
+        gone: bool,
         in_use: BTreeMap<String, String>,
         since_unix_ms: Option<u64>,
     }

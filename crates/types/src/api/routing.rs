@@ -1,17 +1,27 @@
 //! What lookups return, now and in the past.
 
 use super::ServiceHealth;
+use crate::{Health, InstanceCause, Usability};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
 
 /// Whether callers on the agent's host get an instance, and what that depends on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Routing {
     pub returned: bool,
-    /// One word for why it is not returned.
-    pub left_out: Option<String>,
-    /// The same for people.
+    /// Why it is not returned. For an instance that its checks exclude, this is only their status.
+    pub left_out: Option<InstanceCause>,
+    /// The `cause` of an instance that is not returned, as a sentence.
     pub why: Option<String>,
+    pub verdict: Usability,
+    /// The one reason why it is not returned, or else what is wrong with it.
+    pub cause: Option<InstanceCause>,
+    /// The `cause` in a few words, followed by any problem that it hides.
+    pub label: Option<String>,
+    /// Whether the instance needs attention.
+    pub problem: bool,
     pub region: Option<String>,
     pub zone: Option<String>,
     pub priority: u16,
@@ -45,7 +55,7 @@ pub struct RoutingRow {
     pub port: u16,
     pub tags: Vec<String>,
     pub weight: u16,
-    pub status: String,
+    pub status: Health,
     /// Why it is not passing, or why it is in use without its agent.
     pub reason: Option<String>,
     /// The history does not record it.
@@ -115,6 +125,30 @@ impl PortFinding {
 }
 
 impl Routing {
+    /// For an instance whose verdict has the cause `own`, and that a lookup has `left_out` or returned.
+    pub fn new(left_out: Option<InstanceCause>, own: Option<InstanceCause>) -> Self {
+        let cause = match own {
+            Some(own) if own.usability() != Usability::Usable => Some(own),
+            Some(_) | None => left_out.or(own),
+        };
+        let label = cause.map(|cause| match own {
+            Some(own) if own.is_problem() && !cause.is_problem() => {
+                format!("{} {}", cause.label(), own.label())
+            }
+            Some(_) | None => cause.label().to_owned(),
+        });
+        Self {
+            returned: left_out.is_none(),
+            left_out,
+            why: left_out.and(cause).map(|cause| cause.explanation().to_owned()),
+            verdict: cause.map_or(Usability::Usable, InstanceCause::usability),
+            cause,
+            label,
+            problem: [cause, own].into_iter().flatten().any(InstanceCause::is_problem),
+            ..Self::default()
+        }
+    }
+
     /// The zone, or else the region.
     pub fn place(&self) -> Option<&str> {
         self.zone.as_deref().or(self.region.as_deref())
@@ -144,22 +178,73 @@ pub fn instance_name(service: &str, id: &str) -> String {
     }
 }
 
-/// Completes "it is not returned, because".
-pub fn explain_exclusion(reason: &str) -> &str {
-    match reason {
-        "critical" => "it is critical",
-        "warning" => "it has a warning, and the lookup asks for passing instances",
-        "maintenance" => "it is in maintenance",
-        "standby" => "it is a standby, and an instance with a lower priority number is usable",
-        "silent" => "its node is silent",
-        "flapping" => "its node is flapping",
-        "unchecked" => "its agent is down, so nothing checks its health",
-        "loopback" => "its address is on loopback, so only its own host can reach it",
-        "zone" => "lookups from this host prefer another zone",
-        "unhealthy" => "it is not usable",
-        "overflow" => {
-            "this zone has too few passing instances for all its hosts, so this host is sent elsewhere"
+/// How many instances a lookup returns, and why not the others. Displays as `2 of 4 returned (1 with a warning), 2 on standby`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ReturnedCounts {
+    pub returned: usize,
+    pub instances: usize,
+    /// By whether they are returned, their cause and their label.
+    causes: BTreeMap<(bool, InstanceCause, String), usize>,
+}
+
+impl ReturnedCounts {
+    pub fn add(&mut self, routing: &Routing) {
+        self.instances += 1;
+        self.returned += usize::from(routing.returned);
+        if let Some(cause) = routing.cause.or(routing.left_out) {
+            let label = routing.label.clone().unwrap_or_else(|| cause.label().to_owned());
+            *self.causes.entry((routing.returned, cause, label)).or_default() += 1;
         }
-        other => other,
+    }
+
+    /// Such as `1 critical, 2 on standby`, for the instances that are `returned` or for the others.
+    pub fn list(&self, returned: bool) -> String {
+        let listed = self.causes.iter().filter(|((is_returned, ..), _)| *is_returned == returned);
+        Vec::from_iter(listed.map(|((.., label), count)| format!("{count} {label}"))).join(", ")
+    }
+}
+
+impl<R: std::borrow::Borrow<Routing>> FromIterator<R> for ReturnedCounts {
+    fn from_iter<I: IntoIterator<Item = R>>(routings: I) -> Self {
+        let mut counts = Self::default();
+        routings.into_iter().for_each(|routing| counts.add(routing.borrow()));
+        counts
+    }
+}
+
+impl fmt::Display for ReturnedCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} returned", self.returned, self.instances)?;
+        let [troubled, others] = [true, false].map(|returned| self.list(returned));
+        if !troubled.is_empty() {
+            write!(f, " ({troubled})")?;
+        }
+        if !others.is_empty() {
+            write!(f, ", {others}")?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use InstanceCause::{Critical, HostFailed, Standby, Warning};
+
+    #[test]
+    fn counts_give_one_reason_for_each_instance_and_hide_no_problem() {
+        let instances = [
+            (None, None),
+            (None, Some(Warning)),
+            (Some(Standby), None),
+            (Some(Standby), Some(Warning)),
+            (Some(Critical), Some(HostFailed)),
+            (Some(Critical), Some(HostFailed)),
+        ];
+        let counts = ReturnedCounts::from_iter(instances.map(|(left_out, own)| Routing::new(left_out, own)));
+        assert_eq!(
+            counts.to_string(),
+            "2 of 6 returned (1 with a warning), 1 on standby, 1 on standby with a warning, 2 on a failed host"
+        );
     }
 }

@@ -84,6 +84,9 @@ pub struct HealthReport {
     pub instances: u32,
     /// How many of them lookups can choose from.
     pub usable: u32,
+    /// How many instances a lookup without conditions returns to callers on the agent's host.
+    #[serde(default)]
+    pub returned: u32,
     /// Whether it has the option `single_writer`.
     pub single_writer: bool,
     /// Whether all instances are in maintenance, so that an outage is intended.

@@ -1,6 +1,7 @@
 //! The events of `/v1/shoal/watch`.
 
 use super::{MemberReport, Routing, RoutingRow};
+use crate::Health;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -18,7 +19,7 @@ responses! {
             subject: String,
             text: String,
             /// The health of the instance whose check has changed.
-            status: String,
+            status: Health,
             previous: Option<String>,
             member: Option<MemberReport>,
             instance: InstanceReport<S>,
@@ -36,7 +37,7 @@ responses! {
         priority: u16,
         address: Option<String>,
         port: u16,
-        status: Option<String>,
+        status: Option<Health>,
         service: S,
         checks: Option<Vec<Value>>;
         omitted_if_none { routing: Routing, }

@@ -5,9 +5,12 @@
 //! while a host in that cluster subscribes to the service.
 
 use crate::model::{
-    ALL_INSTANCES_KEY, CheckStatus, Health, NodeKey, PRIORITY_KEY, PortTrouble, SINGLE_WRITER_KEY,
+    ALL_INSTANCES_KEY, CheckStatus, Health, InstanceCause, NodeKey, PRIORITY_KEY, SINGLE_WRITER_KEY,
+    Usability,
 };
-use crate::view::{Check, EXPORTED_PREFIX, Instance, Node, View};
+use crate::view::{
+    CallerPlace, Check, EXPORTED_PREFIX, Instance, InstanceVerdict, Node, View, needs_last_resorts,
+};
 use crate::wire::linked::{LinkedCheck, LinkedInstance, LinkedNode, LinkedService, encode};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -52,10 +55,26 @@ fn instance_hash(node: &Node, instance: &Instance) -> u64 {
     xxh3_64_with_seed(instance.record.id_bytes(), node.key.0)
 }
 
+/// It is the same on every gateway, because the callers of another cluster are on none of this cluster's hosts.
+fn verdict_for_links(node: &Node, instance: &Instance) -> InstanceVerdict {
+    InstanceVerdict::new(node, instance, CallerPlace::OtherHost)
+}
+
+/// Whether a lookup without conditions needs the last resorts of a service.
+fn uses_last_resorts(view: &View, name: &str) -> bool {
+    let all = view.instances_of(name);
+    let all = Vec::from_iter(all.map(|(node, it)| (verdict_for_links(node, it), it.record.priority())));
+    let with = |usability| all.iter().filter(move |(verdict, _)| verdict.usability() == usability);
+    needs_last_resorts(
+        with(Usability::LastResort).map(|(_, priority)| *priority),
+        with(Usability::Usable).map(|(verdict, priority)| (verdict.health(false), *priority)),
+    )
+}
+
 /// Describes a service. `None` if there is none.
 pub(super) fn service(view: &View, name: &str) -> Option<LinkedService> {
     let service = view.service(name)?;
-    let last_resort = view.is_last_resort(name);
+    let last_resort = uses_last_resorts(view, name);
     let mut described = LinkedService {
         name: service.name.clone(),
         passing: 0,
@@ -68,7 +87,8 @@ pub(super) fn service(view: &View, name: &str) -> Option<LinkedService> {
     // The sample, most preferred first.
     let mut sample = Vec::new();
     for (node, instance) in view.instances_of(name) {
-        let health = node.health_of(instance, last_resort);
+        let verdict = verdict_for_links(node, instance);
+        let health = verdict.health(last_resort);
         let weight = instance.record.read().weights.passing;
         match health {
             Health::Passing => {
@@ -79,7 +99,9 @@ pub(super) fn service(view: &View, name: &str) -> Option<LinkedService> {
             Health::Critical | Health::Maintenance => described.critical += 1,
         }
         // One instance in conflict is enough to show the conflict.
-        let usability = (!health.is_usable(), !instance.is_in_conflict(), instance.record.priority(), health);
+        let is_excluded = !health.is_usable() || verdict.barred_by.is_some();
+        let usability =
+            (is_excluded, verdict.cause != Some(InstanceCause::Conflict), instance.record.priority(), health);
         let rank = (usability, node.flapping, u16::MAX - weight, instance_hash(node, instance));
         let at = sample.partition_point(|(other, _, _)| *other < rank);
         if at < SAMPLE_MAX {
@@ -104,7 +126,7 @@ pub(super) fn instances<'a>(
     view: &'a View,
     name: &'a str,
 ) -> impl Iterator<Item = (u64, LinkedInstance)> + 'a {
-    let last_resort = view.is_last_resort(name);
+    let last_resort = uses_last_resorts(view, name);
     view.instances_of(name)
         .map(move |(node, instance)| (instance_hash(node, instance), describe(node, instance, last_resort)))
 }
@@ -140,7 +162,7 @@ fn describe(node: &Node, instance: &Instance, last_resort: bool) -> LinkedInstan
     if is_reachable && agent_fails {
         let name = "Agent not reachable".to_owned();
         checks.push(LinkedCheck::new(AGENT_CHECK.to_owned(), name, CheckStatus::Critical, false));
-    } else if node.port_trouble(instance) == Some(PortTrouble::Hung) && node.is_held(instance) {
+    } else if verdict_for_links(node, instance).cause == Some(InstanceCause::Hung) {
         let name = "Agent not reachable, and the server hangs".to_owned();
         checks.push(LinkedCheck::new(AGENT_CHECK.to_owned(), name, CheckStatus::Warning, false));
     }

@@ -307,7 +307,7 @@ mod tests {
         remote.apply(&LinkedKey::Service("eu".into(), "web".into()), Some(&service(3, instances.to_vec())));
         remote.set_stale(true);
         assert_eq!(seen(&mut remote).len(), 3);
-        assert!(!remote.view().is_last_resort("web"));
+        assert_eq!(remote.view().substitute_counts(), (0, 0));
     }
 
     fn seen(remote: &mut Remote) -> Vec<(String, String, Health)> {

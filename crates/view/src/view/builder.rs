@@ -374,7 +374,7 @@ impl ViewBuilder {
         }
         let published = self.shared.load_full();
         self.update_vetoes(&published);
-        let recounted = self.update_standings(&published);
+        let recounted = self.update_verdicts(&published);
         self.update_vanished(&recounted, &published);
         self.update_health(recounted, &published);
         self.update_downtime(&published);

@@ -1,15 +1,16 @@
 //! The health of a whole service: what its callers get.
 //!
 //! The dashboard, the commands, the history and the metrics all show this one value. It follows from the steps of the
-//! [lookup](super::lookup) that do not depend on the caller: writer, health and priority. Each instance has one
-//! [`InstanceStanding`], and a service counts them, so a change costs the same in a service of any size. The test
+//! [lookup](super::lookup) that do not depend on the caller: writer, health and priority. A service counts
+//! the [verdicts](super::verdict) on its instances, so a change costs the same in a service of any size. The test
 //! `health_agrees_with_lookups_after_random_changes` compares the result with real lookups.
 
 use super::table::{Check, Folded, Instance, Node};
-use super::{ServiceShortfall, View};
-use crate::model::{CrashReport, Health, HealthReport, ServiceHealth, WriterReport};
+use super::{InstanceVerdict, ServiceShortfall, View};
+use crate::model::{
+    CrashReport, Health, HealthReport, InstanceCause, ReturnedCounts, ServiceHealth, Usability, WriterReport,
+};
 use imbl::OrdMap;
-use std::fmt;
 
 /// How long a service counts as vanished, in milliseconds. That is long enough to page somebody, and short enough that a retired
 /// service needs no cleanup.
@@ -22,65 +23,11 @@ const SCALE_IN_REASON: &str = "scale-in";
 /// Instances that a reason names.
 const NAMED_MAX: usize = 4;
 
-/// All that the health of a service needs to know about one instance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum InstanceStanding {
-    Passing,
-    Warning,
-    Silent,
-    Flapping,
-    PortChecked,
-    LastResort,
-    Conflict,
-    Critical,
-    HostFailed,
-    /// Its host failed, and is one of many that come and go.
-    HostGone,
-    Drained,
-}
-
-/// How reasons name each standing, after the number of instances.
-const STANDINGS: [(InstanceStanding, &str); 11] = [
-    (InstanceStanding::Passing, "passing"),
-    (InstanceStanding::Warning, "with a warning"),
-    (InstanceStanding::Silent, "on a silent host"),
-    (InstanceStanding::Flapping, "on a flapping host"),
-    (InstanceStanding::PortChecked, "usable on a failed host"),
-    (InstanceStanding::LastResort, "kept as a last resort"),
-    (InstanceStanding::Conflict, "in conflict"),
-    (InstanceStanding::Critical, "critical"),
-    (InstanceStanding::HostFailed, "on a failed host"),
-    (InstanceStanding::HostGone, "on a host that is gone"),
-    (InstanceStanding::Drained, "in maintenance"),
-];
-
-impl InstanceStanding {
-    fn of(node: &Node, instance: &Instance) -> Self {
-        match node.instance_health(instance) {
-            Health::Maintenance => Self::Drained,
-            Health::Critical if instance.is_in_conflict() => Self::Conflict,
-            Health::Critical if node.health_of(instance, true).is_usable() => Self::LastResort,
-            Health::Critical if node.is_gone => Self::HostGone,
-            Health::Critical if node.serf.health() == Health::Critical => Self::HostFailed,
-            Health::Critical => Self::Critical,
-            Health::Warning => Self::Warning,
-            Health::Passing if node.substitute(instance).is_some() => Self::PortChecked,
-            Health::Passing if node.is_silent_for(instance) => Self::Silent,
-            Health::Passing if node.flapping => Self::Flapping,
-            Health::Passing => Self::Passing,
-        }
-    }
-
-    /// Whether a lookup can return the instance without falling back on last resorts.
-    const fn is_usable(self) -> bool {
-        matches!(self, Self::Passing | Self::Warning | Self::Silent | Self::Flapping | Self::PortChecked)
-    }
-}
-
-/// The instances of a service, by their standing.
+/// The instances of a service, by their verdicts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct StandingCounts {
-    all: [u32; STANDINGS.len()],
+pub(super) struct VerdictCounts {
+    all: u32,
+    by_cause: [u32; InstanceCause::ALL.len()],
     /// The drained instances that will not come back.
     scaled_in: u32,
     /// See [`Instance::is_established`].
@@ -98,13 +45,15 @@ struct PriorityCount {
     usable: u32,
 }
 
-impl StandingCounts {
+impl VerdictCounts {
     /// Adds an instance if `change` is 1, and removes it if `change` is -1.
-    pub(super) fn count(&mut self, node: &Node, instance: &Instance, change: i32) {
-        let standing = InstanceStanding::of(node, instance);
+    pub(super) fn count(&mut self, node: &Node, instance: &Instance, verdict: InstanceVerdict, change: i32) {
         let apply = |count: &mut u32| *count = count.wrapping_add_signed(change);
-        apply(&mut self.all[standing as usize]);
-        if standing == InstanceStanding::Drained && is_scaled_in(node, instance) {
+        apply(&mut self.all);
+        if let Some(cause) = verdict.cause {
+            apply(&mut self.by_cause[cause as usize]);
+        }
+        if verdict.cause == Some(InstanceCause::Maintenance) && is_scaled_in(node, instance) {
             apply(&mut self.scaled_in);
         }
         if instance.is_established() {
@@ -112,7 +61,7 @@ impl StandingCounts {
         }
         let level = self.level_mut(instance.record.priority());
         apply(&mut level.registered);
-        if standing.is_usable() {
+        if verdict.is_usable() {
             apply(&mut level.usable);
         }
         if level.registered == 0 {
@@ -144,26 +93,35 @@ impl StandingCounts {
         }
     }
 
-    const fn of(&self, standing: InstanceStanding) -> u32 {
-        self.all[standing as usize]
+    pub(super) const fn of(&self, cause: InstanceCause) -> u32 {
+        self.by_cause[cause as usize]
     }
 
-    fn usable(&self) -> u32 {
-        STANDINGS.iter().filter(|(standing, _)| standing.is_usable()).map(|(it, _)| self.of(*it)).sum()
+    fn sum(&self, is_counted: impl Fn(InstanceCause) -> bool) -> u32 {
+        InstanceCause::ALL.iter().filter(|cause| is_counted(**cause)).map(|cause| self.of(*cause)).sum()
+    }
+
+    pub(super) fn with(&self, usability: Usability) -> u32 {
+        match usability {
+            Usability::Usable => self.all - self.sum(|cause| cause.usability() != usability),
+            Usability::LastResort | Usability::Excluded => self.sum(|cause| cause.usability() == usability),
+        }
     }
 
     /// The number of instances, without those on hosts that are gone.
-    fn instances(&self) -> u32 {
-        self.all.iter().sum::<u32>() - self.of(InstanceStanding::HostGone)
+    const fn instances(&self) -> u32 {
+        self.all - self.of(InstanceCause::HostGone)
     }
 
-    pub(super) fn are_all_drained(&self) -> bool {
-        self.instances() > 0 && self.instances() == self.of(InstanceStanding::Drained)
+    /// The instances on other hosts' loopback have never served this host.
+    pub(super) const fn are_all_drained(&self) -> bool {
+        let drained = self.of(InstanceCause::Maintenance);
+        drained > 0 && drained + self.of(InstanceCause::Loopback) == self.instances()
     }
 
     /// Whether an undrained instance is on a failed host, or all instances are being scaled in.
-    pub(super) fn has_lost_hosts(&self) -> bool {
-        self.of(InstanceStanding::HostFailed) > 0 || self.scaled_in == self.instances()
+    pub(super) const fn has_lost_hosts(&self) -> bool {
+        self.of(InstanceCause::HostFailed) > 0 || self.scaled_in == self.instances()
     }
 
     /// With a single writer, all other instances are expected to fail their check.
@@ -173,30 +131,20 @@ impl StandingCounts {
         lost_priority: Option<u16>,
         shortfall: Option<&ServiceShortfall>,
     ) -> ServiceHealth {
-        use InstanceStanding::{Conflict, Critical, HostFailed, LastResort, Passing};
         let (crashed, settled) =
             shortfall.map_or((0, 0), |known| (known.reports().len(), known.settled.len() as u32));
-        let has_failures =
-            self.of(Critical).saturating_sub(settled) + self.of(HostFailed) + self.of(LastResort) > 0;
-        match self.usable() {
-            _ if self.of(Conflict) > 0 => ServiceHealth::Conflict,
-            0 if self.of(LastResort) > 0 => ServiceHealth::LastResort,
+        let problems = self.sum(|cause| {
+            cause.is_problem() && (!has_single_writer || cause.usability() == Usability::Usable)
+        });
+        let retired = if has_single_writer { 0 } else { settled.min(self.of(InstanceCause::Critical)) };
+        match self.with(Usability::Usable) {
+            _ if self.of(InstanceCause::Conflict) > 0 => ServiceHealth::Conflict,
+            0 if self.with(Usability::LastResort) > 0 => ServiceHealth::LastResort,
             0 => ServiceHealth::Unavailable,
             _ if self.primaries(lost_priority).usable == 0 => ServiceHealth::Standby,
-            usable if crashed > 0 || usable > self.of(Passing) || (has_failures && !has_single_writer) => {
-                ServiceHealth::Degraded
-            }
+            _ if crashed > 0 || problems > retired => ServiceHealth::Degraded,
             _ => ServiceHealth::Healthy,
         }
-    }
-}
-
-impl fmt::Display for StandingCounts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let present = STANDINGS.iter().filter(|(standing, _)| self.of(*standing) > 0);
-        let parts: Vec<_> =
-            present.map(|(standing, words)| format!("{} {words}", self.of(*standing))).collect();
-        f.write_str(&parts.join(", "))
     }
 }
 
@@ -239,7 +187,7 @@ impl View {
             return;
         }
         let mut instances = self.instances_of(service);
-        let usable = instances.find(|(node, instance)| InstanceStanding::of(node, instance).is_usable());
+        let usable = instances.find(|(node, instance)| self.verdict(node, instance).is_usable());
         let Some((node, instance)) = usable else { return };
         let record = instance.record.read();
         let writer = WriterReport {
@@ -287,17 +235,18 @@ impl View {
         let shortfall = self.shortfalls.get(&*super::folded(name));
         let crashes = shortfall.map(|known| known.reports()).unwrap_or_default();
         let unnamed =
-            |service: &StandingCounts| shortfall.map_or(0, |known| known.unnamed(service.established));
+            |service: &VerdictCounts| shortfall.map_or(0, |known| known.unnamed(service.established));
+        let returned = self.returned_counts(name);
         let (service, reason, counts) = match self.service(name) {
             Some(service) => (
                 service.name.to_string(),
-                self.explain_health(name, health, &service.standings)
-                    + &crash_clauses(&crashes, unnamed(&service.standings)),
-                service.standings.clone(),
+                self.explain_health(name, health, &service.verdicts, &returned)
+                    + &crash_clauses(&crashes, unnamed(&service.verdicts)),
+                service.verdicts.clone(),
             ),
             None => {
                 let vanished = self.vanished.get(&*super::folded(name))?;
-                (vanished.name.clone(), vanished.reason.clone(), StandingCounts::default())
+                (vanished.name.clone(), vanished.reason.clone(), VerdictCounts::default())
             }
         };
         Some(HealthReport {
@@ -307,9 +256,10 @@ impl View {
             reason,
             instances: counts.instances(),
             usable: match health {
-                ServiceHealth::LastResort => counts.of(InstanceStanding::LastResort),
-                _ => counts.usable(),
+                ServiceHealth::LastResort => counts.with(Usability::LastResort),
+                _ => counts.with(Usability::Usable),
             },
+            returned: returned.returned as u32,
             single_writer: self.has_single_writer(name),
             drained: self.downtime(name).is_some_and(|downtime| downtime.is_in_maintenance()),
             last_writer: self.last_writer(name).cloned(),
@@ -330,9 +280,9 @@ impl View {
     /// Whether lookups fail although the service has usable instances.
     pub fn withholds_standbys(&self, name: &str) -> bool {
         !self.catalog_state().is_ready()
-            && self
-                .service(name)
-                .is_some_and(|service| service.standings.usable() > 0 && service.standings.zero.usable == 0)
+            && self.service(name).is_some_and(|service| {
+                service.verdicts.with(Usability::Usable) > 0 && service.verdicts.zero.usable == 0
+            })
     }
 
     /// Whether an instance of the service was usable in the `earlier` view, and is now drained for maintenance.
@@ -340,23 +290,22 @@ impl View {
         let is_drained = |name: &str, id: &str| {
             let Some(node) = self.node(name) else { return false };
             node.instances.get(id).is_some_and(|instance| {
-                InstanceStanding::of(node, instance) == InstanceStanding::Drained
+                self.verdict(node, instance).cause == Some(InstanceCause::Maintenance)
                     && !is_scaled_in(node, instance)
             })
         };
         earlier.instances_of(service).any(|(node, instance)| {
-            InstanceStanding::of(node, instance).is_usable() && is_drained(&node.folded, instance.record.id())
+            earlier.verdict(node, instance).is_usable() && is_drained(&node.folded, instance.record.id())
         })
     }
 
     fn writer_of(&self, service: &str) -> String {
-        self.named_instances(service, InstanceStanding::is_usable)
+        self.named_instances(service, InstanceVerdict::is_usable)
     }
 
-    fn named_instances(&self, service: &str, is_named: fn(InstanceStanding) -> bool) -> String {
-        let found = self
-            .instances_of(service)
-            .filter(|(node, instance)| is_named(InstanceStanding::of(node, instance)));
+    fn named_instances(&self, service: &str, is_named: fn(&InstanceVerdict) -> bool) -> String {
+        let found =
+            self.instances_of(service).filter(|(node, instance)| is_named(&self.verdict(node, instance)));
         let names = found.map(|(node, instance)| format!("{} on {}", instance.record.id(), node.record.name));
         names.take(NAMED_MAX).collect::<Vec<_>>().join(", ")
     }
@@ -365,9 +314,11 @@ impl View {
     fn host_causes(&self, service: &str) -> String {
         let mut clauses: Vec<String> = Vec::new();
         for (node, instance) in self.instances_of(service) {
-            let cause = match InstanceStanding::of(node, instance) {
-                InstanceStanding::HostFailed => Some(node.describe_failure().to_owned()),
-                InstanceStanding::Critical => excluding_node_check(node, instance),
+            let cause = match self.verdict(node, instance).cause {
+                Some(InstanceCause::HostFailed) => Some(node.describe_failure().to_owned()),
+                Some(InstanceCause::Critical | InstanceCause::NotWriter) => {
+                    excluding_node_check(node, instance)
+                }
                 _ => None,
             };
             clauses.extend(cause.map(|cause| format!("; {}: {cause}", node.record.name)));
@@ -379,11 +330,18 @@ impl View {
         clauses.concat()
     }
 
-    fn explain_health(&self, service: &str, health: ServiceHealth, counts: &StandingCounts) -> String {
+    fn explain_health(
+        &self,
+        service: &str,
+        health: ServiceHealth,
+        verdicts: &VerdictCounts,
+        counts: &ReturnedCounts,
+    ) -> String {
         let has_single_writer = self.has_single_writer(service);
         match health {
             ServiceHealth::Conflict => {
-                let names = self.named_instances(service, |standing| standing == InstanceStanding::Conflict);
+                let names =
+                    self.named_instances(service, |verdict| verdict.cause == Some(InstanceCause::Conflict));
                 let last = self.last_writer(service).map(|WriterReport { id, node, .. }| {
                     format!("; the last writer that this agent saw was {id} on {node}")
                 });
@@ -406,17 +364,14 @@ impl View {
             }
             ServiceHealth::Standby => {
                 let PriorityCount { priority, registered, .. } =
-                    counts.primaries(self.lost_priority(service));
+                    verdicts.primaries(self.lost_priority(service));
                 let state = if registered == 0 { "registered" } else { "usable" };
                 format!(
                     "no instance with priority {priority} is {state}: {counts}{}",
                     self.host_causes(service)
                 )
             }
-            ServiceHealth::Healthy if has_single_writer => {
-                format!("the writer is {}", self.writer_of(service))
-            }
-            ServiceHealth::Degraded if has_single_writer => {
+            ServiceHealth::Healthy | ServiceHealth::Degraded if has_single_writer => {
                 format!("the writer is {}: {counts}", self.writer_of(service))
             }
             ServiceHealth::Healthy | ServiceHealth::Degraded => counts.to_string(),

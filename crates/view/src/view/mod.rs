@@ -37,7 +37,6 @@ mod health;
 mod index;
 mod key_status;
 mod keyed;
-mod last_resort;
 mod linked;
 mod log;
 mod lookup;
@@ -54,6 +53,7 @@ mod table;
 mod tests;
 mod touched;
 mod values;
+mod verdict;
 mod zones;
 
 pub use builder::{LastResorts, OutageOrigin, OutageOrigins, ViewBuilder, WITHDRAW_MAX};
@@ -66,13 +66,14 @@ pub use key_status::{KeyStatus, KeyWarning};
 pub use keyed::{ById, ByPlace, Checks, IdSet, PlaceSet};
 pub use linked::LinkedCluster;
 pub use log::{CHANGES_MAX, Change, ChangeKind, ChangeLog};
+pub(crate) use lookup::needs_last_resorts;
 pub(crate) use lookup::writer::EXPORTED_PREFIX;
 pub use lookup::{
     AddressFamily, ClusterFailover, FoundInstance, InstanceAddress, InstanceFilter, KeptLookup,
-    LookupRequest, LookupResult,
+    LookupConcession, LookupRequest, LookupResult,
 };
 pub use metrics::Exposition;
-pub use preference::{Candidate, InstanceRank, PreferenceScope, PreferenceSettings, ZoneCallers};
+pub use preference::{InstanceRank, PreferenceScope, PreferenceSettings, ZoneCallers};
 pub use protection::{ProtectedEntries, ProtectedEntry, ProtectionFault};
 pub use reader::{Closed, FIRST_ANSWERS_WITHIN, ViewReader, ViewWaiter};
 pub use routing::{RoutedInstance, RoutingChange, RoutingTracker, pair_instances};
@@ -81,6 +82,7 @@ pub use startup::ReadKind;
 pub use table::{Check, Folded, Instance, MemberView, Node, SERF_HEALTH, Service, Substitute, fold};
 pub use touched::Touched;
 pub use values::Value;
+pub use verdict::{CallerPlace, HostDoubt, InstanceVerdict};
 
 pub use crate::model::{Health, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 

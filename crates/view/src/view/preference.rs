@@ -9,11 +9,9 @@
 //! the remaining instances. Callers on silent hosts do not add to that load: the smaller side of a partition can exclude
 //! most of a service. When silent hosts are kept, zones do not count either, because the caller's zone may have no others.
 
-use super::View;
-use super::lookup::evidence::HostDoubt;
-use super::table::{Instance, Node};
 use super::zones::ZoneCensus;
-use crate::model::{Health, ServiceLocality, Weights};
+use super::{FoundInstance, HostDoubt, View};
+use crate::model::{Health, InstanceCause, ServiceLocality};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -23,7 +21,6 @@ pub(super) const SHARE_STEPS: usize = 8;
 const DOUBT_LOAD_MAX: u64 = 2;
 /// The last group; it contains all further ones. Envoy accepts 128 priorities, also for two clusters together.
 const GROUP_MAX: usize = 50;
-const STANDBY: &str = "standby";
 
 /// The callers whose answers prefer the zone of the agent's host.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -59,23 +56,19 @@ pub enum PreferenceScope {
     Zone,
 }
 
-/// An instance that fits a request, with its node and its health.
-pub type Candidate<'a> = (&'a Node, &'a Instance, Health);
-
 /// The place of an instance among those that fit a request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct InstanceRank {
     /// 0 if nothing better passes. Groups with higher numbers follow in this order.
     pub group: usize,
-    /// Why it is in a later group: `standby`, `silent`, `flapping`, `unchecked`, `zone`, `overflow` if it is in the caller's own zone,
-    /// `warning` for a caller that prefers passing instances, or `unhealthy`.
-    pub reason: Option<&'static str>,
+    /// Why it is in a later group.
+    pub reason: Option<InstanceCause>,
 }
 
 impl InstanceRank {
     /// Whether it waits behind a usable instance with a lower priority number.
     pub fn is_standby(self) -> bool {
-        self.reason == Some(STANDBY)
+        self.reason == Some(InstanceCause::Standby)
     }
 }
 
@@ -88,28 +81,34 @@ enum ZoneDistance {
     Elsewhere,
 }
 
+/// How much a [`HostDoubt`] weighs. Less is better.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum DoubtRank {
+    #[default]
+    None,
+    /// Flapping or unchecked.
+    Unsteady,
+    Silent,
+}
+
 /// Less is better.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct PreferenceKey {
-    is_unhealthy: bool,
     priority: u16,
-    doubt: HostDoubt,
+    doubt: DoubtRank,
     distance: ZoneDistance,
     /// It has a warning, and the caller prefers the passing instances of its group.
     yields_to_passing: bool,
 }
 
 impl PreferenceKey {
-    fn reason(self, best: Self, is_unchecked: bool) -> &'static str {
-        match self {
-            _ if self.is_unhealthy != best.is_unhealthy => "unhealthy",
-            _ if self.priority != best.priority => STANDBY,
-            Self { doubt: HostDoubt::Silent, .. } if self.doubt != best.doubt => "silent",
-            _ if self.doubt != best.doubt && is_unchecked => "unchecked",
-            _ if self.doubt != best.doubt => "flapping",
-            _ if self.distance == best.distance => "warning",
-            Self { distance: ZoneDistance::OwnZone, .. } => "overflow",
-            _ => "zone",
+    fn reason(self, best: Self, doubt: Option<HostDoubt>) -> InstanceCause {
+        match doubt {
+            _ if self.priority != best.priority => InstanceCause::Standby,
+            Some(doubt) if self.doubt != best.doubt => doubt.cause(),
+            _ if self.distance == best.distance => InstanceCause::Warning,
+            _ if self.distance == ZoneDistance::OwnZone => InstanceCause::Overflow,
+            _ => InstanceCause::Zone,
         }
     }
 }
@@ -122,11 +121,15 @@ pub(super) struct RankTraits {
     weight: u16,
     /// What the instance can serve when it passes.
     capacity: u16,
-    is_silent: bool,
-    is_flapping: bool,
-    is_unchecked: bool,
+    doubt: Option<HostDoubt>,
     /// Empty unless zones count.
     locality: ServiceLocality,
+}
+
+impl RankTraits {
+    fn is_silent(&self) -> bool {
+        self.doubt == Some(HostDoubt::Silent)
+    }
 }
 
 /// Instances with the same traits, and the result of the ranking.
@@ -141,18 +144,23 @@ pub(super) struct RankedCandidate<'a> {
 
 impl<'a> RankedCandidate<'a> {
     pub(super) fn new(traits: &'a RankTraits, count: u64) -> Self {
-        let key = PreferenceKey { is_unhealthy: !traits.health.is_usable(), ..PreferenceKey::default() };
-        Self { traits, count, key, rank: InstanceRank::default(), weight: traits.weight }
+        Self {
+            traits,
+            count,
+            key: PreferenceKey::default(),
+            rank: InstanceRank::default(),
+            weight: traits.weight,
+        }
     }
 
     fn note_priority_and_doubt(&mut self, scope: PreferenceScope) {
         self.key.priority = self.traits.priority;
-        if self.traits.is_unchecked || (scope >= PreferenceScope::Flapping && self.traits.is_flapping) {
-            self.key.doubt = HostDoubt::Flapping;
-        }
-        if self.traits.is_silent {
-            self.key.doubt = HostDoubt::Silent;
-        }
+        self.key.doubt = match self.traits.doubt {
+            None => DoubtRank::None,
+            Some(HostDoubt::Flapping) if scope < PreferenceScope::Flapping => DoubtRank::None,
+            Some(HostDoubt::Flapping | HostDoubt::Unchecked) => DoubtRank::Unsteady,
+            Some(HostDoubt::Silent) => DoubtRank::Silent,
+        };
     }
 }
 
@@ -187,40 +195,23 @@ impl View {
         }
     }
 
-    /// The rank of each candidate, all of which belong to one service. Those that are not usable come last.
-    pub fn rank(&self, candidates: &[Candidate<'_>], scope: PreferenceScope) -> Vec<InstanceRank> {
-        let applies = candidates.iter().all(|(_, it, _)| self.applies_preference(it.record.name()));
-        let traits_of = |candidate: &Candidate<'_>| {
-            self.rank_traits(*candidate, candidate.1.record.read().weights, Some(scope))
-        };
-        let traits: Vec<_> = candidates.iter().map(traits_of).collect();
-        let mut ranked: Vec<_> = traits.iter().map(|traits| RankedCandidate::new(traits, 1)).collect();
-        if applies {
-            self.rank_candidates(&mut ranked, Some(scope), false);
-        }
-        ranked.into_iter().map(|it| it.rank).collect()
-    }
-
     pub(super) fn counts_zones(&self, scope: Option<PreferenceScope>) -> bool {
         self.zones.is_some() && scope == Some(PreferenceScope::Zone)
     }
 
     pub(super) fn rank_traits(
         &self,
-        (node, instance, health): Candidate<'_>,
-        weights: Weights,
+        found: &FoundInstance<'_>,
         scope: Option<PreferenceScope>,
     ) -> RankTraits {
         RankTraits {
-            health,
-            priority: instance.record.priority(),
-            weight: if health == Health::Warning { weights.warning } else { weights.passing },
-            capacity: weights.passing.max(1),
-            is_silent: node.is_silent_for(instance),
-            is_flapping: node.flapping,
-            is_unchecked: node.is_unchecked(),
+            health: found.health,
+            priority: found.instance.record.priority(),
+            weight: found.weight,
+            capacity: found.record.weights.passing.max(1),
+            doubt: found.verdict.doubt,
             locality: if self.counts_zones(scope) {
-                ServiceLocality::of_instance(&instance.record, &node.record)
+                ServiceLocality::of_instance(&found.instance.record, &found.node.record)
             } else {
                 ServiceLocality::default()
             },
@@ -244,11 +235,10 @@ impl View {
         if let Some(scope) = scope {
             sorted.iter_mut().for_each(|it| it.note_priority_and_doubt(scope));
             sorted.sort_by_key(|it| it.key);
-            let tier_of = |it: &RankedCandidate<'_>| (it.key.is_unhealthy, it.key.priority);
-            for tier in sorted.chunk_by_mut(|a, b| tier_of(a) == tier_of(b)) {
+            for tier in sorted.chunk_by_mut(|a, b| a.key.priority == b.key.priority) {
                 let tolerated = self.tolerate_doubts(tier);
                 let mixes_silent =
-                    tolerated == HostDoubt::Silent && tier.iter().any(|it| !it.traits.is_silent);
+                    tolerated == DoubtRank::Silent && tier.iter().any(|it| !it.traits.is_silent());
                 if let Some(census) = &self.zones
                     && scope == PreferenceScope::Zone
                     && !mixes_silent
@@ -265,7 +255,7 @@ impl View {
         let Some(best) = sorted.first().map(|it| it.key) else { return };
         for (number, group) in sorted.chunk_by_mut(|a, b| a.key == b.key).enumerate().skip(1) {
             for candidate in group {
-                let reason = Some(candidate.key.reason(best, candidate.traits.is_unchecked));
+                let reason = Some(candidate.key.reason(best, candidate.traits.doubt));
                 candidate.rank = InstanceRank { group: number.min(GROUP_MAX), reason };
             }
         }
@@ -273,7 +263,7 @@ impl View {
 
     /// Ignores the doubts about the instances of one priority that would overload the others. Returns the worst doubt
     /// that is ignored.
-    fn tolerate_doubts(&self, tier: &mut [&mut RankedCandidate<'_>]) -> HostDoubt {
+    fn tolerate_doubts(&self, tier: &mut [&mut RankedCandidate<'_>]) -> DoubtRank {
         let weight_up_to = |doubt| -> u64 {
             tier.iter()
                 .filter(|it| it.key.doubt <= doubt)
@@ -281,11 +271,11 @@ impl View {
                 .sum()
         };
         // No instance at all is never enough, even if no member answers.
-        let needed = (weight_up_to(HostDoubt::Silent) * self.answering_share as u64).max(1);
+        let needed = (weight_up_to(DoubtRank::Silent) * self.answering_share as u64).max(1);
         let is_enough =
-            |doubt: &HostDoubt| weight_up_to(*doubt) * DOUBT_LOAD_MAX * SHARE_STEPS as u64 >= needed;
+            |doubt: &DoubtRank| weight_up_to(*doubt) * DOUBT_LOAD_MAX * SHARE_STEPS as u64 >= needed;
         let tolerated =
-            [HostDoubt::None, HostDoubt::Flapping].into_iter().find(is_enough).unwrap_or(HostDoubt::Silent);
+            [DoubtRank::None, DoubtRank::Unsteady].into_iter().find(is_enough).unwrap_or(DoubtRank::Silent);
         tier.iter_mut().for_each(|it| it.key.doubt = it.key.doubt.max(tolerated));
         tolerated
     }
@@ -294,7 +284,7 @@ impl View {
 /// Sets the distances of the instances of one priority. Instances with a warning count as a zone's capacity only if
 /// none passes, so callers prefer another zone to an own one that has nothing but warnings. Likewise, instances with a weight
 /// of 0 count only if all have it.
-fn choose_zones(census: &ZoneCensus, tier: &mut [&mut RankedCandidate<'_>], tolerated: HostDoubt) {
+fn choose_zones(census: &ZoneCensus, tier: &mut [&mut RankedCandidate<'_>], tolerated: DoubtRank) {
     let zone_of = |it: &&mut RankedCandidate<'_>| census.zone_of(it.traits.locality.clone());
     let zones: Vec<ServiceLocality> = tier.iter().map(zone_of).collect();
     let trusted = || tier.iter().zip(&zones).filter(|(it, _)| it.key.doubt == tolerated);
@@ -318,8 +308,8 @@ fn choose_zones(census: &ZoneCensus, tier: &mut [&mut RankedCandidate<'_>], tole
 /// Decides how the instances of one group share its traffic. Neither weights nor warnings may send all of it to silent
 /// hosts, or to nobody.
 fn share_traffic(group: &mut [&mut RankedCandidate<'_>], prefers_passing: bool) {
-    let any_responds = group.iter().any(|it| !it.traits.is_silent);
-    let is_reliable = |it: &RankedCandidate<'_>| !it.traits.is_silent || !any_responds;
+    let any_responds = group.iter().any(|it| !it.traits.is_silent());
+    let is_reliable = |it: &RankedCandidate<'_>| !it.traits.is_silent() || !any_responds;
     let has_weight = group.iter().any(|it| is_reliable(it) && it.weight > 0);
     let has_passing = group.iter().any(|it| is_reliable(it) && it.traits.health == Health::Passing);
     for it in group {

@@ -3,8 +3,8 @@
 //! This is the [lookup](super::lookup) of `shoal resolve` and of DNS, with the instances that it drops.
 
 use super::table::{Check, Folded, Instance, Node};
-use super::{FoundInstance, KeptLookup, LookupRequest, Touched, View};
-use crate::model::Health;
+use super::{FoundInstance, KeptLookup, LookupRequest, LookupResult, Touched, View};
+use crate::model::{Health, InstanceCause, ReturnedCounts, Routing};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,23 +19,37 @@ pub struct RoutedInstance {
     pub instance: Arc<Instance>,
     /// Its health. A last resort has a warning while it is needed.
     pub health: Health,
-    /// Why lookups do not return it: its health, `loopback`, or an [`InstanceRank::reason`](super::InstanceRank).
-    pub exclusion: Option<&'static str>,
+    /// Why lookups do not return it; see [`Routing::left_out`].
+    pub exclusion: Option<InstanceCause>,
+    /// The cause of its verdict. For a critical instance it also says whether its service expects that.
+    pub cause: Option<InstanceCause>,
     /// Its share of the traffic within its group.
     pub weight: u16,
 }
 
 impl RoutedInstance {
-    fn of(found: &FoundInstance<'_>) -> Self {
+    fn of(found: &FoundInstance<'_>, view: &View) -> Self {
+        let service = found.record.name;
+        let has_writer = || {
+            view.service(service).is_some_and(|known| known.single_writers > 0 && known.health.is_available())
+        };
+        let cause = match found.verdict.cause {
+            Some(InstanceCause::Critical) if has_writer() => Some(InstanceCause::NotWriter),
+            cause => cause,
+        };
         Self {
             node: Arc::clone(found.node),
             instance: Arc::clone(found.instance),
             health: found.health,
-            exclusion: match found.rank {
-                Some(rank) => rank.reason,
-                None if found.is_out_of_reach && found.health.is_usable() => Some("loopback"),
-                None => Some(found.health.as_str()),
+            exclusion: match (found.rank, found.health) {
+                (Some(rank), _) => rank.reason,
+                (None, Health::Maintenance) => Some(InstanceCause::Maintenance),
+                (None, Health::Critical) => Some(InstanceCause::Critical),
+                (None, Health::Passing | Health::Warning) => {
+                    found.verdict.barred_by.or(Some(InstanceCause::Warning))
+                }
             },
+            cause,
             weight: found.weight,
         }
     }
@@ -68,9 +82,21 @@ impl View {
         self.routing_for(&LookupRequest::new(service, Some(self.scope_for(None))))
     }
 
+    /// How many instances of a service callers on this host get, and why not the others.
+    pub(super) fn returned_counts(&self, service: &str) -> ReturnedCounts {
+        self.routing(service).iter().map(|routed| Routing::new(routed.exclusion, routed.cause)).collect()
+    }
+
     /// Like [`Self::routing`], for a lookup with conditions.
     pub fn routing_for(&self, request: &LookupRequest) -> Vec<RoutedInstance> {
-        let mut routed: Vec<_> = self.lookup(request).instances.iter().map(RoutedInstance::of).collect();
+        let LookupResult { service, instances, .. } = self.lookup(request);
+        let mut routed: Vec<_> = instances.iter().map(|found| RoutedInstance::of(found, self)).collect();
+        if self.withholds_standbys(service) {
+            for withheld in routed.iter_mut().filter(|routed| routed.is_returned()) {
+                (withheld.exclusion, withheld.cause) =
+                    (Some(InstanceCause::NoCatalog), Some(InstanceCause::NoCatalog));
+            }
+        }
         // The lookup has moved those on flapping nodes to the end.
         if routed.last().is_some_and(|it| it.node.flapping) {
             routed.sort_by(|a, b| a.place().cmp(&b.place()));
@@ -123,12 +149,13 @@ impl RoutingTracker {
         let [old_request, request] =
             [earlier, later].map(|view| LookupRequest::new(service, Some(view.scope_for(None))));
         if later.size_of(service) >= TRACKED_MIN
-            && let Some(old) = kept.update(earlier, &old_request, usize::MAX, |_, _| ())
-            && let Some(new) = old.update(later, &request, usize::MAX, |_, _| ())
+            && let Some(old) = kept.update(earlier, &old_request, usize::MAX, |_| ())
+            && let Some(new) = old.update(later, &request, usize::MAX, |_| ())
         {
             let (before, returns_omitted) = old.apart_from(&new, earlier, &old_request);
             let (after, _) = new.apart_from(&old, later, &request);
-            let [before, after] = [before, after].map(|found| found.iter().map(RoutedInstance::of).collect());
+            let [before, after] = [(before, earlier), (after, later)]
+                .map(|(all, view)| all.iter().map(|found| RoutedInstance::of(found, view)).collect());
             self.0.insert(Folded::clone(service), new);
             return RoutingChange { before, after, returns_omitted };
         }

@@ -4,12 +4,12 @@
 //! the tables.
 
 use super::builder::AgentState;
-use super::health::StandingCounts;
+use super::health::VerdictCounts;
 use super::keyed::{Checks, IdSet, PlaceSet};
 use super::lookup::evidence::Substitutes;
 use crate::model::{
-    ALL_INSTANCES_KEY, CheckId, CheckRecord, CheckStatus, Health, Member, NodeKey, NodeRecord, PackedCheck,
-    PackedService, SINGLE_WRITER_KEY, ServiceHealth, ServiceName,
+    ALL_INSTANCES_KEY, CheckId, CheckRecord, CheckStatus, Health, InstanceCause, Member, NodeKey, NodeRecord,
+    PackedCheck, PackedService, SINGLE_WRITER_KEY, ServiceHealth, ServiceName,
 };
 use imbl::OrdMap;
 use std::sync::Arc;
@@ -98,9 +98,8 @@ pub struct Instance {
 pub struct Substitute {
     /// The check.
     pub check: Check,
-    /// Nothing shows that the instance works. It is a last resort: to be used by requests that match no passing
-    /// instance.
-    pub is_held: bool,
+    /// Why the instance is only a last resort. `None` if its port shows that it works.
+    pub last_resort: Option<InstanceCause>,
 }
 
 /// A node of the catalog: alive, suspect or failed.
@@ -119,7 +118,7 @@ pub struct Node {
     /// What replaces `serf` for single instances.
     pub(super) substitutes: Option<Arc<Substitutes>>,
     /// It has failed, and is one of many hosts that come and go.
-    pub(super) is_gone: bool,
+    pub is_gone: bool,
     /// The other checks of the node itself.
     pub checks: IdSet<Check>,
     /// The instances on the node.
@@ -147,9 +146,10 @@ impl Node {
         Health::worst(self.node_checks().map(|c| c.health()))
     }
 
-    /// Health of an instance, from its own checks and those of the node. One that is held counts as critical.
+    /// The worst check of an instance and its node, which Consul's API and the streams show. A last resort counts as critical.
+    /// Only the [verdict](super::View::verdict) says whether the instance is usable.
     pub fn instance_health(&self, instance: &Instance) -> Health {
-        self.health_of(instance, false)
+        Health::worst(self.checks_for(instance, false).chain(instance.checks.values()).map(Check::health))
     }
 }
 
@@ -177,7 +177,7 @@ pub struct Service {
     /// Whether there were any at the last publish.
     pub(super) may_have_vetoes: bool,
     /// These three are set at each publish.
-    pub(super) standings: StandingCounts,
+    pub(super) verdicts: VerdictCounts,
     pub(super) health: ServiceHealth,
     pub(super) health_since_ms: u64,
 }
@@ -195,7 +195,7 @@ impl Service {
             asking_for_all: 0,
             single_writers: 0,
             may_have_vetoes: false,
-            standings: StandingCounts::default(),
+            verdicts: VerdictCounts::default(),
             health: ServiceHealth::Healthy,
             health_since_ms: 0,
         }

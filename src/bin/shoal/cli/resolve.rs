@@ -13,7 +13,6 @@ use serde::Serialize;
 use shoal::client::{Check, Endpoint, Health, Instance, LookupPurpose, Query, RankedInstance};
 use shoal::serve::callers::ANY_CLUSTER;
 use shoal_protocol::model::{CheckStatus, visible_line};
-use shoal_types::api::explain_exclusion;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of unhealthy instances that are explained one by one.
@@ -207,7 +206,7 @@ fn why_left_out(ranked: &RankedInstance) -> Option<String> {
     if !ranked.instance.health().is_usable() {
         return Some(why_unhealthy(&ranked.instance, Some(REASON_CHARS_MAX)));
     }
-    Some(explain_exclusion(ranked.left_out.as_deref()?).to_owned())
+    Some(ranked.left_out?.explanation().to_owned())
 }
 
 pub(super) fn why_unhealthy(instance: &Instance, room: Option<usize>) -> String {

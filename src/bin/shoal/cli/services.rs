@@ -116,7 +116,7 @@ async fn summary(client: &Client, query: &Query, output: &mut Output<'_>) -> Res
     let mut services: BTreeMap<String, Vec<RoutingRow>> = BTreeMap::new();
     // Unlike a caller's lookup, `passing` also lists waiting standbys.
     for row in routing_rows(client, None, &Query { passing: false, ..query.clone() }).await? {
-        if !query.passing || row.status == Health::Passing.as_str() || row.last_resort {
+        if !query.passing || row.status == Health::Passing || row.last_resort {
             services.entry(row.service.to_lowercase()).or_default().push(row);
         }
     }
@@ -126,9 +126,7 @@ async fn summary(client: &Client, query: &Query, output: &mut Output<'_>) -> Res
     for (key, instances) in services {
         let report = healths.get(&key);
         let name = report.map_or_else(|| instances[0].service.clone(), |report| report.service.clone());
-        let count = |wanted: &[Health]| {
-            instances.iter().filter(|row| wanted.iter().any(|health| health.as_str() == row.status)).count()
-        };
+        let count = |wanted: &[Health]| instances.iter().filter(|row| wanted.contains(&row.status)).count();
         rows.push(ServiceRow {
             instances: instances.len(),
             passing: count(&[Health::Passing]),

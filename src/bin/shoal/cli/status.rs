@@ -101,7 +101,7 @@ impl AgentSummary {
                 .await?;
         summary.local_instances = local.len();
         for row in local {
-            if row.status != Health::Passing.as_str()
+            if row.status != Health::Passing
                 && !healths.get(&row.service).is_some_and(HealthReport::has_writer)
             {
                 summary.local_unhealthy.push(row.id);

@@ -12,11 +12,11 @@ use super::refusal::{AdvertisedAddress, ConnectionResult, RefusalOutcome, Refusa
 use super::{ListenerVerdict, LocalRegistrations, READ_EVERY};
 use crate::host::os::listeners::ListeningSocket;
 use crate::model::{
-    CheckKind, CheckStatus, CheckTarget, Health, InstanceId, Instant, LocalState, NodeKey, PackedService,
-    ServiceRecord, is_loopback,
+    CheckKind, CheckStatus, CheckTarget, InstanceId, Instant, LocalState, NodeKey, PackedService,
+    ServiceRecord,
 };
 use crate::node::persist::WatchedListeners;
-use crate::view::View;
+use crate::view::{HostDoubt, View};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -319,13 +319,10 @@ impl WatchedInstances {
             self.instances.get(id).is_some_and(|instance| matches!(instance.state, ListenerState::Missing(_)))
         };
         let usable = view.instances_of(service).filter(|(node, other)| {
-            node.instance_health(other) <= Health::Warning
-                && !node.is_silent_for(other)
-                && if node.key == self.own {
-                    !is_missing(other.record.id())
-                } else {
-                    !is_loopback(other.record.read().address) || node.record.addr.ip().is_loopback()
-                }
+            let verdict = view.verdict(node, other);
+            verdict.is_usable()
+                && verdict.doubt != Some(HostDoubt::Silent)
+                && !(node.key == self.own && is_missing(other.record.id()))
         });
         usable.map(|(_, other)| other.record.priority()).min()
     }

@@ -64,7 +64,7 @@ pub(crate) async fn service(call: &Call) -> HandlerResult {
     let request = lookups::of_catalog(name, &options)?;
     let read = call.read_with(options, IndexScope::Service(name)).await?;
     call.expect_answer(&read.view, || read.view.read_kind(&request, |_| true))?;
-    let format = |found: &[FoundInstance<'_>], _| {
+    let format = |found: &[FoundInstance<'_>]| {
         JsonPiece::new(
             found.iter(),
             |found| ServiceNode::new(found.node, found.instance, read.view.datacenter()),

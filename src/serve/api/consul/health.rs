@@ -1,6 +1,6 @@
 //! `health/*`: instances with their checks, and checks by themselves.
 
-use crate::model::CheckStatus;
+use crate::model::{CheckStatus, InstanceCause};
 use crate::serve::api::call::Call;
 use crate::serve::api::call::recording::NothingFound;
 use crate::serve::api::call::reply::{HandlerResult, with_warning};
@@ -8,9 +8,9 @@ use crate::serve::api::reads::catalog::CatalogRead;
 use crate::serve::api::reads::filter::{self, Filter};
 use crate::serve::api::reads::lookups::{self, HealthListing};
 use crate::serve::api::reads::pieces::JsonPiece;
-use crate::serve::api::reads::shapes::{HealthCheck, LookupExclusion, ServiceEntry};
+use crate::serve::api::reads::shapes::{HealthCheck, ServiceEntry};
 use crate::serve::api::reads::topics::IndexScope;
-use crate::view::{self, FoundInstance, ReadKind};
+use crate::view::{self, FoundInstance, InstanceRank, ReadKind};
 use http::Uri;
 
 /// What a request below `/preferred` stands for. That base path is for clients such as Traefik, which cannot be told to send a
@@ -47,26 +47,23 @@ pub(crate) async fn service(call: &Call) -> HandlerResult {
             view.read_kind(&request, is_used)
         }
     })?;
-    let format = |found: &[FoundInstance<'_>], uses_last_resorts: bool| {
+    let single_writer = view.has_single_writer(name);
+    let format = |found: &[FoundInstance<'_>]| {
         let mut piece = JsonPiece::new(
             found.iter().filter(is_listed),
             |found| {
-                let entry =
-                    ServiceEntry::new(found.node, found.instance, uses_last_resorts, view.datacenter());
-                match found.rank {
-                    Some(rank) if listing == HealthListing::Ranked => entry.ranked(rank, found.weight),
-                    Some(rank) if rank.is_standby() => entry.excluded(LookupExclusion::Standby),
-                    None if found.is_out_of_reach => entry.excluded(LookupExclusion::Loopback),
-                    _ => entry,
+                let mut entry = ServiceEntry::found(found, view.datacenter());
+                if listing == HealthListing::Ranked {
+                    entry = entry.ranked(found, single_writer);
+                } else if found.rank.is_some_and(InstanceRank::is_standby) {
+                    entry = entry.excluded(InstanceCause::Standby);
                 }
+                found.verdict.barred_by.into_iter().fold(entry, ServiceEntry::excluded)
             },
             read.pretty,
         );
         piece.is_used = found.iter().any(|found| is_used(&found));
-        if uses_last_resorts {
-            piece.held =
-                found.iter().filter(is_listed).filter(|found| found.node.is_held(found.instance)).count();
-        }
+        piece.held = found.iter().filter(is_listed).filter(|found| found.is_last_resort()).count();
         piece
     };
     let prefer = call.query.get("prefer");

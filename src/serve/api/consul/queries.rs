@@ -141,17 +141,14 @@ fn list(
     limit: usize,
 ) -> HandlerResult {
     let Chosen { view, failovers, .. } = chosen;
-    let result = view.lookup(request);
-    let last_resort = result.uses_last_resorts;
-    let mut found: Vec<_> = result.preferred().collect();
+    let mut found: Vec<_> = view.lookup(request).preferred().collect();
     if request.near.is_empty() {
         // Another order for each request.
         let count = call.app.jitter.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         found.shuffle(&mut SmallRng::seed_from_u64(count));
     }
     found.truncate(limit);
-    let nodes =
-        found.into_iter().map(|it| ServiceEntry::new(it.node, it.instance, last_resort, view.datacenter()));
+    let nodes = found.iter().map(|found| ServiceEntry::found(found, view.datacenter()));
     let answer = Executed {
         service: &query.service,
         nodes: nodes.collect(),

@@ -28,7 +28,7 @@ const OWN: &[(&str, &str)] = &[
     ("protect", "rejected"),
     ("registrars/:id", "following origin"),
     ("resolve/:id", "filter node node-meta passing peer port prefer preferred tag"),
-    ("routing", "exceptions node passing service tag"),
+    ("routing", "causes exceptions node passing service tag"),
     ("rtt", "a b"),
     ("services", "exceptions service"),
     ("watch", "ranks routing service snapshot"),

@@ -111,7 +111,7 @@ impl CatalogRead {
         &self,
         call: &Call,
         request: &LookupRequest,
-        format: impl Fn(&[FoundInstance<'_>], bool) -> JsonPiece,
+        format: impl Fn(&[FoundInstance<'_>]) -> JsonPiece,
     ) -> HandlerResult {
         let update = |budget| {
             let latest = call.app.rendered.latest(&key_for(&call.question, call.caller.peer, &self.view));

@@ -8,7 +8,8 @@ use crate::model;
 use crate::model::{LocalCheck, MemberStatus, NodeId, Port, ServiceRecord, ServiceText};
 use crate::view;
 use serde::{Serialize, Serializer};
-use shoal_types::{LOOPBACK_CHECK, STANDBY_CHECK};
+use shoal_types::{InstanceCause, Usability};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -341,10 +342,10 @@ pub(crate) struct HealthCheck<'a> {
     node: &'a str,
     #[serde(rename = "CheckID")]
     check_id: &'a str,
-    name: &'a str,
+    name: Cow<'a, str>,
     status: &'static str,
     notes: &'a str,
-    output: &'a str,
+    output: Cow<'a, str>,
     #[serde(rename = "ServiceID")]
     service_id: &'a str,
     service_name: &'a str,
@@ -369,10 +370,10 @@ impl<'a> HealthCheck<'a> {
         Self {
             node: node.record.name.as_str(),
             check_id: record.id,
-            name: record.name,
+            name: record.name.into(),
             status: record.status.as_str(),
             notes: record.notes,
-            output: record.output,
+            output: record.output.into(),
             service_id: record.service_id.unwrap_or(""),
             service_name: instance.map_or("", |i| i.record.name()),
             service_tags: instance.map_or_else(Vec::new, |i| i.record.tags().collect()),
@@ -401,10 +402,10 @@ impl<'a> HealthCheck<'a> {
         Self {
             node,
             check_id: definition.id.as_str(),
-            name: &definition.name,
+            name: definition.name.as_str().into(),
             status: check.status.as_str(),
             notes: &definition.notes,
-            output: &check.output,
+            output: Cow::Borrowed(&check.output),
             service_id: definition.service_id.as_ref().map_or("", |id| id.as_str()),
             service_name: service.map_or("", |s| s.name.as_str()),
             service_tags: service.map_or_else(Vec::new, |s| s.tags.iter().map(String::as_str).collect()),
@@ -419,12 +420,10 @@ impl<'a> HealthCheck<'a> {
     }
 }
 
-/// Why lookups exclude an instance whose own checks may pass.
-#[derive(Clone, Copy)]
-pub(crate) enum LookupExclusion {
-    Standby,
-    Loopback,
-}
+/// Precedes the output of a node's check that a response shows as passing.
+const OVERLOOKED_WARNING: &str = "warning, shown as passing so that it causes no failover";
+const STANDBY_OUTPUT: &str =
+    "it waits as a standby, because an instance with a lower priority number is usable";
 
 /// An instance with its node and all checks that affect its health.
 #[derive(Serialize)]
@@ -436,36 +435,63 @@ pub(crate) struct ServiceEntry<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     rank: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    left_out: Option<&'static str>,
+    left_out: Option<InstanceCause>,
     #[serde(skip_serializing_if = "Option::is_none")]
     weight: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    verdict: Option<Usability>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cause: Option<InstanceCause>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    single_writer: bool,
 }
 
 impl<'a> ServiceEntry<'a> {
-    pub(crate) fn ranked(self, rank: view::InstanceRank, weight: u16) -> Self {
-        Self { rank: Some(rank.group), left_out: rank.reason, weight: Some(weight), ..self }
+    /// Shows the checks of its node as the request counts them, because many clients select by status again.
+    pub(crate) fn found(found: &view::FoundInstance<'a>, datacenter: &'a str) -> Self {
+        let uses_last_resorts = found.concession == Some(view::LookupConcession::LastResort);
+        let mut entry = Self::new(found.node, found.instance, uses_last_resorts, datacenter);
+        if found.concession == Some(view::LookupConcession::NodeWarning) {
+            let [passing, warning] =
+                [model::CheckStatus::Passing, model::CheckStatus::Warning].map(model::CheckStatus::as_str);
+            for check in entry.checks.iter_mut().filter(|check| check.status == warning) {
+                check.status = passing;
+                check.output = format!("{OVERLOOKED_WARNING}: {}", check.output).into();
+            }
+        }
+        entry
     }
 
-    /// Adds a critical check for clients that select instances by their checks. It depends on the request or on the agent's host, so
-    /// the catalog does not have it.
-    pub(crate) fn excluded(mut self, why: LookupExclusion) -> Self {
-        let (check_id, name, output) = match why {
-            LookupExclusion::Standby => (
-                STANDBY_CHECK,
-                "Standby",
-                "it waits as a standby, because an instance with a lower priority number is usable",
-            ),
-            LookupExclusion::Loopback => {
-                (LOOPBACK_CHECK, "Loopback", "its address is on loopback, so only its own host can reach it")
-            }
+    /// Adds the fields of `?ranked`.
+    pub(crate) fn ranked(self, found: &view::FoundInstance<'_>, single_writer: bool) -> Self {
+        let cause = match found.verdict.cause {
+            // Time alone makes a host count as gone, and that raises no index.
+            Some(InstanceCause::HostGone) => Some(InstanceCause::HostFailed),
+            cause => cause,
         };
+        Self {
+            rank: found.rank.map(|rank| rank.group),
+            left_out: found.rank.and_then(|rank| rank.reason),
+            weight: found.rank.and(Some(found.weight)),
+            verdict: Some(found.verdict.usability()),
+            cause,
+            single_writer,
+            ..self
+        }
+    }
+
+    /// Adds a critical check for clients that select instances by their checks, such as `_loopback`. It depends on the request or
+    /// on the agent's host, so the catalog does not have it.
+    pub(crate) fn excluded(mut self, cause: InstanceCause) -> Self {
+        let (initial, rest) = cause.as_str().split_at(1);
+        let output = if cause == InstanceCause::Standby { STANDBY_OUTPUT } else { cause.explanation() };
         self.checks.push(HealthCheck {
             node: self.node.node,
-            check_id,
-            name,
+            check_id: cause.check_id(),
+            name: (initial.to_uppercase() + rest).into(),
             status: model::CheckStatus::Critical.as_str(),
             notes: "",
-            output,
+            output: output.into(),
             service_id: self.service.id,
             service_name: self.service.service,
             service_tags: self.service.tags.clone(),
@@ -496,6 +522,9 @@ impl<'a> ServiceEntry<'a> {
             rank: None,
             left_out: None,
             weight: None,
+            verdict: None,
+            cause: None,
+            single_writer: false,
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::serve::api::call::Call;
 use crate::serve::api::call::exchange::refused;
 use crate::serve::api::call::query::{check_datacenter, check_tenancy};
 use crate::serve::api::call::reply::{Failure, HandlerResult, json, with_warning};
-use crate::view::{Instance, MemberView, Node, View, fold};
+use crate::view::{CallerPlace, Instance, InstanceVerdict, MemberView, Node, View, fold};
 use http::{Method, StatusCode};
 use shoal_types::api::{DrainOutcome, DrainReport};
 use std::collections::BTreeSet;
@@ -173,11 +173,16 @@ fn check_target(drain: &RemoteDrain, view: &View) -> Result<(), String> {
     {
         return Err(format!("{name} has no instance or service named {service:?}"));
     }
-    services.retain(|service| {
-        let is_usable =
-            |(node, instance): &(&Arc<Node>, &Arc<Instance>)| node.instance_health(instance).is_usable();
-        let mut usable = view.instances_of(service).filter(is_usable).peekable();
+    // An instance on loopback is no replacement for one that other hosts call.
+    let takes_last = |service: &str, caller: CallerPlace| {
+        let all = view.instances_of(service);
+        let mut usable = all
+            .filter(|(node, instance)| InstanceVerdict::new(node, instance, caller).is_usable())
+            .peekable();
         usable.peek().is_some() && usable.all(|(node, instance)| node.key == key && covers(drain, instance))
+    };
+    services.retain(|service| {
+        takes_last(service, CallerPlace::SameHost) || takes_last(service, CallerPlace::OtherHost)
     });
     if services.is_empty() {
         return Ok(());
@@ -196,7 +201,9 @@ fn check_return(ending: &[(DrainId, &RemoteDrain)], view: &View) -> Result<(), S
         let mut staying = view.drains().of_node(node.key).filter(|other| !ending.contains(other));
         if checks.all(|check| check.health() == Health::Passing || is_derived(&check.record))
             && !staying.any(|(_, other)| covers(other, instance))
-            && view.instances_of(service).any(|(node, other)| node.instance_health(other).is_usable())
+            && view
+                .instances_of(service)
+                .any(|(node, other)| InstanceVerdict::new(node, other, CallerPlace::SameHost).is_usable())
         {
             return Err(format!(
                 "{service} on {} would be a second writer, so lookups would return neither",

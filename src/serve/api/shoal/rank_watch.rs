@@ -1,7 +1,7 @@
 //! Notices when lookups of a service return something else although none of its instances has changed: a host fell
 //! silent, this host got another zone, or a zone has too many hosts for its instances.
 
-use crate::view::{LookupRequest, PreferenceScope, View};
+use crate::view::{HostDoubt, LookupRequest, PreferenceScope, View};
 use std::hash::{Hash as _, Hasher as _};
 use std::net::IpAddr;
 use xxhash_rust::xxh3::Xxh3Default;
@@ -46,7 +46,7 @@ fn digest(view: &View, service: &str, caller: Option<IpAddr>) -> u64 {
         let mut request = LookupRequest::new(service, Some(scope));
         request.tags.extend(tag.cloned());
         for found in view.lookup(&request).instances {
-            let is_silent = found.node.is_silent_for(found.instance);
+            let is_silent = found.verdict.doubt == Some(HostDoubt::Silent);
             (found.record.id, found.rank.map(|rank| rank.group), found.weight, is_silent).hash(&mut hasher);
         }
     }

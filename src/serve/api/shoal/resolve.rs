@@ -19,7 +19,7 @@ struct ResolvedInstance<'a> {
     tags: Vec<&'a str>,
     meta: BTreeMap<&'a str, &'a str>,
     weight: u16,
-    status: &'static str,
+    status: Health,
 }
 
 impl<'a> From<&FoundInstance<'a>> for ResolvedInstance<'a> {
@@ -42,7 +42,7 @@ impl<'a> From<&FoundInstance<'a>> for ResolvedInstance<'a> {
             tags: record.tags.clone(),
             meta: record.meta.iter().copied().collect(),
             weight: *weight,
-            status: health.as_str(),
+            status: *health,
         }
     }
 }
@@ -58,7 +58,7 @@ pub(crate) async fn addresses(call: &Call) -> HandlerResult {
     let view = &*read.view;
     request.scope = Some(view.scope_for(call.caller.peer.ip()));
     call.expect_answer(view, || view.read_kind(&request, |found| found.is_preferred()))?;
-    let format = |found: &[FoundInstance<'_>], _| {
+    let format = |found: &[FoundInstance<'_>]| {
         let preferred = found.iter().filter(|found| found.is_preferred());
         JsonPiece::with_rear(
             preferred,

@@ -7,6 +7,7 @@ use crate::view::{
     Folded, Health, Instance, LookupRequest, Node, RoutedInstance, View, fold, pair_instances,
 };
 use shoal_types::api::{Routing, RoutingRow};
+use shoal_types::{InstanceCause, Usability};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -15,10 +16,14 @@ fn is_exception(routed: &RoutedInstance) -> bool {
     routed.is_returned() != routed.node.instance_health(&routed.instance).is_usable()
 }
 
+const fn has_cause(routed: &RoutedInstance) -> bool {
+    routed.exclusion.is_some() || routed.cause.is_some()
+}
+
 fn row(routed: &RoutedInstance) -> RoutingRow {
     let mut row = RoutingRow::from(InstanceState::from(routed));
     row.routing.port_check = port_finding(&routed.node, &routed.instance);
-    row.last_resort = routed.health.is_usable() && routed.node.is_held(&routed.instance);
+    row.last_resort = routed.health.is_usable() && row.routing.verdict == Usability::LastResort;
     row
 }
 
@@ -39,6 +44,7 @@ pub(crate) fn list(call: &Call) -> HandlerResult {
     let is_listed = |it: &RoutedInstance| {
         (node.is_empty() || it.instance.node.eq_ignore_ascii_case(node))
             && (!call.query.has("exceptions") || is_exception(it))
+            && (!call.query.has("causes") || has_cause(it))
     };
     let look_up = |service: &Folded| {
         let mut request = LookupRequest::new(service, Some(view.scope_for(None)));
@@ -52,27 +58,31 @@ pub(crate) fn list(call: &Call) -> HandlerResult {
 /// The routing of single instances in one view. It looks up each service once.
 pub(crate) struct RoutingCache {
     view: Arc<View>,
-    /// By service, and then by node and ID.
-    exceptions: BTreeMap<Folded, BTreeMap<(Folded, String), Option<&'static str>>>,
+    /// The instances with a cause, by service, and then by node and ID.
+    causes: BTreeMap<Folded, BTreeMap<(Folded, String), RoutedInstance>>,
 }
 
 impl RoutingCache {
     pub(crate) const fn new(view: Arc<View>) -> Self {
-        Self { view, exceptions: BTreeMap::new() }
+        Self { view, causes: BTreeMap::new() }
     }
 
     /// `health` may come from an earlier view.
     pub(crate) fn of(&mut self, node: &Node, instance: &Instance, health: Health) -> Routing {
         let place = |it: &Instance| (Folded::clone(&it.node), it.record.id().to_owned());
-        let exceptions = self.exceptions.entry(fold(instance.record.name())).or_insert_with_key(|service| {
-            let routed = self.view.routing(service).into_iter().filter(is_exception);
-            routed.map(|it| (place(&it.instance), it.exclusion)).collect()
+        let causes = self.causes.entry(fold(instance.record.name())).or_insert_with_key(|service| {
+            let routed = self.view.routing(service).into_iter().filter(has_cause);
+            routed.map(|it| (place(&it.instance), it)).collect()
         });
-        let exclusion = match exceptions.get(&place(instance)) {
-            Some(exclusion) if exclusion.is_some() == health.is_usable() => *exclusion,
-            _ => (!health.is_usable()).then(|| health.as_str()),
+        let current = causes.get(&place(instance)).map(|it| (it, it.node.instance_health(&it.instance)));
+        let (exclusion, cause) = match (current, health) {
+            (Some((routed, now)), _) if now == health => (routed.exclusion, routed.cause),
+            (Some((routed, now)), _) if now.is_usable() && health.is_usable() => (routed.exclusion, None),
+            (_, Health::Passing | Health::Warning) => (None, None),
+            (_, Health::Critical) => (Some(InstanceCause::Critical), None),
+            (_, Health::Maintenance) => (Some(InstanceCause::Maintenance), None),
         };
-        routing_of(node, instance, exclusion)
+        routing_of(node, instance, Routing::new(exclusion, cause))
     }
 }
 

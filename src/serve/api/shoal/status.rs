@@ -9,6 +9,7 @@ use crate::serve::api::call::reply::done;
 use crate::serve::api::call::reply::{HandlerResult, json};
 use crate::view::{Check, MemberCounts, MemberView, Node, View};
 use serde_json::{Value, json as object};
+use shoal_types::Usability;
 use shoal_types::api::{
     AgentVersions, CatalogTotals, ConvergenceSummary, LocalTotals, MemberReport, MemberTotals, StatusReport,
     Trouble, ViewSummary,
@@ -100,17 +101,21 @@ pub(crate) fn member(view: &View, member: &MemberView) -> MemberReport {
         flapping: member.member.flapping,
         restarting: member.member.restarting,
         silent: member.member.silence.is_some(),
-        in_use: node.into_iter().flat_map(|node| in_use_without_agent(node)).collect(),
+        gone: node.is_some_and(|node| node.is_gone),
+        in_use: node.into_iter().flat_map(|node| in_use_without_agent(view, node)).collect(),
         since_unix_ms: Some(member.since_unix_ms),
     }
 }
 
 /// The instances of a failed node that stay in use, by id, with the reason.
-fn in_use_without_agent(node: &Node) -> impl Iterator<Item = (String, String)> {
-    node.instances.values().filter_map(|instance| {
-        let check = &node.substitute(instance)?.check;
-        Some((instance.record.id().to_owned(), check.record.read().output.to_owned()))
-    })
+fn in_use_without_agent(view: &View, node: &Node) -> impl Iterator<Item = (String, String)> {
+    let all = node.instances.values();
+    all.filter(|instance| view.verdict(node, instance).usability() != Usability::Excluded).filter_map(
+        |instance| {
+            let check = &node.substitute(instance)?.check;
+            Some((instance.record.id().to_owned(), check.record.read().output.to_owned()))
+        },
+    )
 }
 
 pub(crate) fn members(call: &Call) -> HandlerResult {

@@ -382,7 +382,7 @@ fn instance_object(
         address: unless_empty(record.address)
             .or_else(|| Some(signed_ip.unwrap_or(node?.record.addr.ip()).to_string())),
         port: record.port,
-        status: health.map(|health| health.as_str().to_owned()),
+        status: health,
         service: json_of(&AgentService::new(record, view.datacenter())),
         checks,
         routing: None,
@@ -464,11 +464,11 @@ fn change_object(view: &View, change: &Change, of_service: bool) -> ChangeEvent<
         ChangeKind::InstanceRemoved(i) => (kind, data.instance) = ("instance-removed", instance_at(i, None)),
         ChangeKind::CheckChanged { check, previous, health } => {
             data.previous = Some(previous.map(|status| status.as_str().to_owned()));
-            data.status = Some(health.as_str().to_owned());
+            data.status = Some(*health);
             (kind, data.check) = ("check-changed", Some(check_object(check)));
         }
         ChangeKind::CheckRemoved { check, health } => {
-            data.status = Some(health.as_str().to_owned());
+            data.status = Some(*health);
             (kind, data.check) = ("check-removed", Some(check_object(check)));
         }
     }

@@ -16,8 +16,8 @@ use super::messages::{
     XdsAddress, XdsEndpoint, health,
 };
 use super::resource::Resource;
-use crate::model::ServiceLocality;
-use crate::view::{AddressFamily, FoundInstance, Health, LookupRequest, PreferenceScope, View};
+use crate::model::{InstanceCause, ServiceLocality};
+use crate::view::{AddressFamily, FoundInstance, InstanceRank, LookupRequest, PreferenceScope, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
@@ -99,7 +99,7 @@ impl Collected {
     fn add(&mut self, request: &LookupRequest, view: &View, is_linked: bool) -> bool {
         let found = view.lookup(request).instances;
         self.unusable += found.iter().filter(|it| it.is_usable && it.socket_addr().is_none()).count();
-        self.has_standby |= found.iter().any(|it| it.rank.is_some_and(|rank| rank.reason == Some("standby")));
+        self.has_standby |= found.iter().any(|it| it.rank.is_some_and(InstanceRank::is_standby));
         let zone =
             |it: &FoundInstance<'_>| ServiceLocality::of_instance(&it.instance.record, &it.node.record).zone;
         let place = |it: &FoundInstance<'_>| (it.instance.record.priority(), zone(it));
@@ -110,7 +110,11 @@ impl Collected {
         endpoints.sort_by_key(|(group, _)| *group);
         // An instance in maintenance drains next to its peers.
         let groups: BTreeMap<_, _> = endpoints.iter().rev().map(|(group, it)| (place(it), *group)).collect();
-        let draining = found.iter().filter(|it| it.health == Health::Maintenance && it.weight > 0);
+        let draining = found.iter().filter(|it| {
+            it.verdict.cause == Some(InstanceCause::Maintenance)
+                && it.verdict.barred_by.is_none()
+                && it.weight > 0
+        });
         if !has_single_writer(view, request) {
             endpoints.extend(draining.filter_map(|it| Some((*groups.get(&place(it))?, it))));
         }

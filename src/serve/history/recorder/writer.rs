@@ -73,7 +73,7 @@ impl SegmentWriter {
     /// `service` is in lower case.
     pub(super) fn state(&mut self, service: &str, state: &InstanceState, at_ms: u64) {
         self.last_ms = self.last_ms.max(at_ms);
-        self.push(RecordKind::State, at_ms, NameMask::default().with_service(service), state);
+        self.push(RecordKind::State, at_ms, NameMask::default().with_service(service), &state.payload());
         self.roll_if_full();
     }
 
@@ -142,7 +142,7 @@ impl SegmentWriter {
             let mask = NameMask::default().with_service(service);
             self.push_health(service, self.last_ms);
             view.routing(service).iter().any(|routed| {
-                self.push(RecordKind::State, self.last_ms, mask, &InstanceState::from(routed));
+                self.push(RecordKind::State, self.last_ms, mask, &InstanceState::from(routed).payload());
                 self.size() > history_max / SNAPSHOT_SHARE
             })
         });

@@ -131,14 +131,25 @@ impl PackedService {
         (0..count).map(move |_| reader.text())
     }
 
-    /// The value of one key of the metadata.
-    pub fn meta(&self, key: &str) -> Option<&str> {
+    fn reader_at_address(&self) -> PackedReader<'_> {
         let mut from = self.0.reader();
         from.text();
         for _ in 0..from.number() {
             from.text();
         }
-        let (_flags, _port, _address) = (from.number(), from.short(), from.text());
+        let (_flags, _port) = (from.number(), from.short());
+        from
+    }
+
+    /// Its own address, which is empty if it has that of its node.
+    pub fn address(&self) -> &str {
+        self.reader_at_address().text()
+    }
+
+    /// The value of one key of the metadata.
+    pub fn meta(&self, key: &str) -> Option<&str> {
+        let mut from = self.reader_at_address();
+        let _address = from.text();
         (0..from.number())
             .map(|_| (from.text(), from.text()))
             .find(|(own, _)| *own == key)

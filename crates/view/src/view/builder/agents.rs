@@ -3,8 +3,8 @@
 use super::ViewBuilder;
 use super::withdrawal_limit::{LastResorts, WithdrawalLimit};
 use crate::model::{
-    CheckStatus, Member, MemberStatus, OnAgentFailure, OpenPorts, Port, PortToCheck, PortTrouble,
-    PortTroubles, Silence,
+    CheckStatus, InstanceCause, Member, MemberStatus, OnAgentFailure, OpenPorts, Port, PortToCheck,
+    PortTrouble, PortTroubles, Silence,
 };
 use crate::view::log::ChangeKind;
 use crate::view::lookup::evidence::Substitutes;
@@ -196,27 +196,30 @@ pub(super) fn substitutes(node: &Node, limit: &WithdrawalLimit) -> Option<Arc<Su
     if node.agent.status.is_live() {
         return None;
     }
-    let substitute = |status, output: &str| Substitute {
-        check: Check::serf(status, output, node.serf.create_index, node.serf.modify_index),
-        is_held: status != CheckStatus::Passing,
+    let substitute = |last_resort: Option<InstanceCause>, output: &str| {
+        let status = if last_resort.is_some() { CheckStatus::Warning } else { CheckStatus::Passing };
+        Substitute {
+            check: Check::serf(status, output, node.serf.create_index, node.serf.modify_index),
+            last_resort,
+        }
     };
     let mut found = Substitutes::default();
     for (port, members) in node.agent.open_ports.iter().flat_map(|open| open.iter()) {
         let plural = if *members == 1 { "" } else { "s" };
         let output = format!("Agent not reachable, answers to {members} member{plural}");
-        found.by_port.insert(*port, substitute(CheckStatus::Passing, &output));
+        found.by_port.insert(*port, substitute(None, &output));
     }
     for (port, trouble) in node.agent.quiet_ports() {
         if *trouble == PortTrouble::Hung {
-            found.by_port.insert(*port, substitute(CheckStatus::Warning, HUNG_OUTPUT));
+            found.by_port.insert(*port, substitute(Some(InstanceCause::Hung), HUNG_OUTPUT));
         }
     }
     if node.agent.is_quarantined {
-        found.quarantined = Some(substitute(CheckStatus::Warning, FLAPPING_OUTPUT));
+        found.quarantined = Some(substitute(Some(InstanceCause::Quarantined), FLAPPING_OUTPUT));
     }
     let kept = limit.last_resorts_of(&node.folded);
     if !kept.is_empty() {
-        found.uncheckable = Some((kept, substitute(CheckStatus::Warning, KEPT_OUTPUT)));
+        found.uncheckable = Some((kept, substitute(Some(InstanceCause::Unverified), KEPT_OUTPUT)));
     }
     (found != Substitutes::default()).then(|| Arc::new(found))
 }

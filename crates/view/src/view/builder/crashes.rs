@@ -46,7 +46,7 @@ fn push_bounded<T>(list: &mut Vec<T>, item: T) {
 
 impl View {
     fn established(&self, service: &str) -> u32 {
-        self.service(service).map_or(0, |service| service.standings.established)
+        self.service(service).map_or(0, |service| service.verdicts.established)
     }
 
     pub(super) fn established_on(&self, node: &str, service: &str) -> usize {
@@ -101,7 +101,7 @@ impl ViewBuilder {
         &self.next.shortfalls
     }
 
-    /// Applies `ends` and all other changes since `published`. Call this when the standings of the services are up to date.
+    /// Applies `ends` and all other changes since `published`. Call this when the verdicts of the services are up to date.
     pub(super) fn update_shortfalls(
         &mut self,
         ends: Vec<InstanceEnd>,

@@ -2,7 +2,7 @@
 
 use super::ViewBuilder;
 use crate::model::MemberStatus;
-use crate::view::health::StandingCounts;
+use crate::view::health::VerdictCounts;
 use crate::view::table::{Folded, Instance, MemberView, Node};
 use crate::view::touched::Touched;
 use crate::view::{View, folded};
@@ -13,22 +13,27 @@ use std::sync::Arc;
 
 /// Where hosts come and go, many fail for good, and their instances must not degrade a service until they are reaped. So a
 /// member counts as *gone* if more than this many have failed, and it ran for less than `SHORT_LIFE_MS` before it failed more than
-/// `ATTENTION_MS` ago. The doctor and the dashboard fold the same members.
+/// `ATTENTION_MS` ago.
 const FAILED_MAX: usize = 3;
 const SHORT_LIFE_MS: u64 = 24 * 3_600_000;
 const ATTENTION_MS: u64 = 5 * 60_000;
 
 impl ViewBuilder {
     /// Returns the services whose instances were counted again.
-    pub(super) fn update_standings(&mut self, published: &View) -> Vec<Folded> {
-        let mut changed: BTreeMap<Folded, StandingCounts> = BTreeMap::new();
+    pub(super) fn update_verdicts(&mut self, published: &View) -> Vec<Folded> {
+        let mut changed: BTreeMap<Folded, VerdictCounts> = BTreeMap::new();
         let mut count = |node: &Node, instance: &Instance, change: i32| {
             let name = folded(instance.record.name());
             if !changed.contains_key(&*name) {
-                let before = published.service(&name).map(|service| service.standings.clone());
+                let before = published.service(&name).map(|service| service.verdicts.clone());
                 changed.insert(Folded::from(&*name), before.unwrap_or_default());
             }
-            changed.get_mut(&*name).expect("it was just inserted").count(node, instance, change);
+            changed.get_mut(&*name).expect("it was just inserted").count(
+                node,
+                instance,
+                published.verdict(node, instance),
+                change,
+            );
         };
         for touched in &self.touched {
             let Touched::Node(name) = touched else { continue };
@@ -39,10 +44,10 @@ impl ViewBuilder {
             }
         }
         let mut names = Vec::new();
-        for (name, standings) in changed {
+        for (name, verdicts) in changed {
             let Some(service) = self.next.services.get_mut(&name).map(Arc::make_mut) else { continue };
-            let lowest = standings.lowest_priority();
-            service.standings = standings;
+            let lowest = verdicts.lowest_priority();
+            service.verdicts = verdicts;
             if self.next.lost_priority(&name) >= lowest {
                 self.forget_lost_primary(&name);
             }
@@ -59,7 +64,7 @@ impl ViewBuilder {
             let lost_priority = self.next.lost_priority(&name);
             let shortfall = self.next.shortfalls.get(&name).map(|shortfall| &**shortfall);
             let Some(service) = self.next.services.get_mut(&name).map(Arc::make_mut) else { continue };
-            let health = service.standings.health(service.single_writers > 0, lost_priority, shortfall);
+            let health = service.verdicts.health(service.single_writers > 0, lost_priority, shortfall);
             let unchanged = published.service(&name).filter(|before| before.health == health);
             let since_ms = unchanged.map_or(self.unix_ms, |before| before.health_since_ms);
             (service.health, service.health_since_ms) = (health, since_ms);
@@ -119,7 +124,7 @@ fn changed_names<T: PartialEq>(
     })
 }
 
-/// The instances of `node` that may have another standing in the `other` version of that node.
+/// The instances of `node` that may have another verdict in the `other` version of that node.
 fn instances_apart<'a>(node: &'a Node, other: Option<&'a Node>) -> impl Iterator<Item = &'a Arc<Instance>> {
     let other = other.filter(|other| {
         (&node.agent, &node.substitutes, &node.checks, node.is_gone, &node.record)

@@ -82,14 +82,14 @@ impl ViewBuilder {
             None if !self.next.vanished.contains_key(name) => return self.outages.end(name),
             None => {
                 known == Some(OutageOrigin::Drain)
-                    && before.is_none_or(|before| before.standings.are_all_drained())
+                    && before.is_none_or(|before| before.verdicts.are_all_drained())
             }
-            Some(service) if service.standings.has_lost_hosts() => false,
-            Some(service) if is_guess => service.standings.are_all_drained(),
+            Some(service) if service.verdicts.has_lost_hosts() => false,
+            Some(service) if is_guess => service.verdicts.are_all_drained(),
             Some(service) => match (known, before) {
                 (Some(origin), _) => origin == OutageOrigin::Drain,
                 (None, Some(_)) => self.next.has_drained_usable_instance(name, published),
-                (None, None) => service.standings.are_all_drained(),
+                (None, None) => service.verdicts.are_all_drained(),
             },
         };
         let origin = if is_drain { OutageOrigin::Drain } else { OutageOrigin::Loss };
@@ -110,7 +110,7 @@ impl ViewBuilder {
             Some(service) if service.health.is_available() => downtime.set(name, None),
             // The reboot of a drained host makes its service vanish, and is part of the maintenance.
             _ if origin == Some(OutageOrigin::Drain)
-                && service.is_none_or(|service| service.standings.are_all_drained()) =>
+                && service.is_none_or(|service| service.verdicts.are_all_drained()) =>
             {
                 downtime.set(name, Some(OutageCause::Maintenance));
             }

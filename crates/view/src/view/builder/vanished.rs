@@ -15,7 +15,7 @@ use crate::view::health::{
 };
 use crate::view::table::{Check, Folded, Instance, fold};
 use crate::view::touched::Touched;
-use crate::view::{EventName, View};
+use crate::view::{CallerPlace, EventName, InstanceVerdict, View};
 use imbl::OrdMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -220,7 +220,7 @@ impl ViewBuilder {
         let service = fold(instance.record.name());
         let is_ready = |id: &str| {
             node.instances.get(id).is_some_and(|other| {
-                node.instance_health(other).is_usable()
+                InstanceVerdict::new(node, other, CallerPlace::SameHost).is_usable()
                     && other.record.priority() <= instance.record.priority()
             })
         };
@@ -271,7 +271,7 @@ impl ViewBuilder {
         }
     }
 
-    /// Call this when the standings of the services are up to date.
+    /// Call this when the verdicts of the services are up to date.
     pub(super) fn update_vanished(&mut self, recounted: &[Folded], published: &View) {
         let Some(mut removals) = self.removals.take() else { return };
         let mut ends = std::mem::take(&mut removals.expired);
@@ -280,7 +280,7 @@ impl ViewBuilder {
             ends.extend(self.end_of(&removed, loss));
             let remaining = self.next.services.get(&removed.service);
             let is_gone = removed.was_last && remaining.is_none();
-            let lowest = remaining.and_then(|service| service.standings.lowest_priority());
+            let lowest = remaining.and_then(|service| service.verdicts.lowest_priority());
             if lowest.is_some_and(|lowest| lowest <= removed.instance.record.priority()) {
                 if loss.is_none() {
                     removals.unexplained.add(removed, false, self.unix_ms);

@@ -9,10 +9,11 @@
 //! 3. **Silence.** An instance on a silent host or at a mute port is usable, and ranks behind the others of its priority.
 //! 4. **Flapping or unchecked.** An instance whose agent keeps failing or is down ranks before silent ones.
 //!    While its agent is quarantined it is a
-//!    [last resort](crate::view::last_resort), unless its port was open.
+//!    [last resort](crate::view::verdict), unless its port was open.
 
 use crate::model::{OnAgentFailure, Port, PortToCheck, PortTrouble, Silence};
-use crate::view::table::{Instance, Node, Substitute};
+use crate::view::View;
+use crate::view::table::{Check, Instance, Node, Substitute};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What replaces `serfHealth` on a node whose agent is shown as failed. It does not depend on the node's instances, so adding one
@@ -42,16 +43,6 @@ impl Substitutes {
     }
 }
 
-/// Why callers avoid the host of a usable instance. Less is better.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::view) enum HostDoubt {
-    #[default]
-    None,
-    /// Or its agent is down.
-    Flapping,
-    Silent,
-}
-
 impl Instance {
     /// Whether its server may speak only UDP or SCTP, so that a refused TCP connection says nothing about it.
     pub(in crate::view) fn may_lack_tcp(&self) -> bool {
@@ -61,7 +52,36 @@ impl Instance {
     }
 }
 
+impl View {
+    /// Numbers of instances whose agent does not answer: those whose port accepts connections, and those that are held as last
+    /// resorts.
+    pub fn substitute_counts(&self) -> (usize, usize) {
+        let nodes = self.nodes.values().filter(|node| node.substitutes.is_some());
+        let all =
+            nodes.flat_map(|node| node.instances.values().filter_map(|instance| node.substitute(instance)));
+        let (verified, held): (Vec<_>, Vec<_>) = all.partition(|substitute| substitute.last_resort.is_none());
+        (verified.len(), held.len())
+    }
+}
+
 impl Node {
+    /// The check that replaces `serfHealth` for an instance while the agent of the node does not answer.
+    pub fn substitute(&self, instance: &Instance) -> Option<&Substitute> {
+        self.substitutes.as_ref()?.get(self, instance)
+    }
+
+    /// Whether the instance is a last resort, unless something else excludes it.
+    pub fn is_held(&self, instance: &Instance) -> bool {
+        self.substitute(instance).is_some_and(|substitute| substitute.last_resort.is_some())
+    }
+
+    /// The checks of the node as they apply to an instance, for a request that uses last resorts or does not.
+    pub fn checks_for(&self, instance: &Instance, uses_last_resorts: bool) -> impl Iterator<Item = &Check> {
+        let substitute =
+            self.substitute(instance).filter(|found| uses_last_resorts || found.last_resort.is_none());
+        std::iter::once(substitute.map_or(&self.serf, |found| &found.check)).chain(self.checks.values())
+    }
+
     fn port_to_check(&self, instance: &Instance) -> PortToCheck {
         match self.record.on_agent_failure() {
             OnAgentFailure::Critical => PortToCheck::Forbidden,

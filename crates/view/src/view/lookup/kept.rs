@@ -5,9 +5,8 @@
 //! on those counts. So an update reads the new leaves, ranks the few kinds, and makes new pieces for the chunks that are new or
 //! whose ranks have changed. What remains linear is a few comparisons for each leaf.
 
-use super::{ContenderPlace, FoundInstance, LookupContender, LookupRequest};
+use super::{ContenderPlace, FoundInstance, LookupConcession, LookupContender, LookupRequest};
 use crate::view::View;
-use crate::view::last_resort::needs_last_resort;
 use crate::view::table::Instance;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -20,8 +19,8 @@ type ContenderCounts = Vec<(LookupContender, u64)>;
 #[derive(Debug)]
 pub struct KeptLookup<T> {
     chunks: Vec<Arc<LookupChunk<T>>>,
-    /// The label of a dotted name, and whether zones count. Contenders depend on both.
-    reading: (String, bool),
+    /// The label of a dotted name, whether zones count, and whether the service has a single writer. Pieces depend on all three.
+    reading: (String, bool, bool),
 }
 
 /// The contenders in one leaf.
@@ -29,28 +28,20 @@ pub struct KeptLookup<T> {
 struct LeafCensus {
     /// Weak, so that an outdated lookup does not keep the instances alive.
     leaf: Weak<[Arc<Instance>]>,
-    plain: ContenderCounts,
-    /// Those that there are if last resorts count, if the leaf has any.
-    with_held: Option<ContenderCounts>,
+    /// Including those that need a concession.
+    contenders: ContenderCounts,
+    /// Whether a concession can make a difference to any of its instances.
+    is_conditional: bool,
 }
 
 #[derive(Debug)]
 struct LookupChunk<T> {
     census: Arc<LeafCensus>,
-    uses_last_resorts: bool,
+    concession: Option<LookupConcession>,
     /// One for each kind of contender.
     places: Vec<ContenderPlace>,
     /// For the instances on steady nodes and for those on flapping ones, if there are any.
     pieces: [Option<T>; 2],
-}
-
-impl LeafCensus {
-    fn counts(&self, uses_last_resorts: bool) -> &ContenderCounts {
-        match &self.with_held {
-            Some(counts) if uses_last_resorts => counts,
-            _ => &self.plain,
-        }
-    }
 }
 
 /// Applies a request to single leaves.
@@ -61,14 +52,14 @@ struct LeafReader<'a> {
 }
 
 impl<'a> LeafReader<'a> {
-    fn matching(&self, leaf: &'a InstanceLeaf, last_resort: bool) -> Vec<FoundInstance<'a>> {
+    fn matching(&self, leaf: &'a InstanceLeaf, concessions: &[LookupConcession]) -> Vec<FoundInstance<'a>> {
         let matched = |instance: &'a Arc<Instance>| {
             self.view.matched(
                 self.request,
                 self.label,
                 self.view.nodes.get(&**instance.node)?,
                 instance,
-                last_resort,
+                concessions,
             )
         };
         leaf.iter().filter_map(matched).collect()
@@ -82,18 +73,20 @@ impl<'a> LeafReader<'a> {
         Vec::from(Box::from_iter(counts))
     }
 
-    /// Also returns the matching instances without last resorts.
+    /// Also returns the instances that match with every concession.
     fn census(&self, leaf: &'a InstanceLeaf) -> (LeafCensus, Vec<FoundInstance<'a>>) {
-        let found = self.matching(leaf, false);
+        let found = self.matching(leaf, LookupConcession::ALL);
+        // A filter may drop a last resort only while it counts as one.
         let is_held = |instance: &Arc<Instance>| {
             self.view.nodes.get(&**instance.node).is_some_and(|node| node.is_held(instance))
         };
-        let with_held = leaf.iter().any(is_held).then(|| self.count(&self.matching(leaf, true)));
-        (LeafCensus { leaf: Arc::downgrade(leaf), plain: self.count(&found), with_held }, found)
+        let is_conditional = found.iter().any(|found| found.concession.is_some())
+            || (self.request.filter.is_some() && leaf.iter().any(is_held));
+        (LeafCensus { leaf: Arc::downgrade(leaf), contenders: self.count(&found), is_conditional }, found)
     }
 
     fn place<T>(&self, found: &mut [FoundInstance<'_>], chunk: &LookupChunk<T>) {
-        let kinds = chunk.census.counts(chunk.uses_last_resorts);
+        let kinds = &chunk.census.contenders;
         for found in found {
             if let Some(contender) = self.view.contender(self.request, found)
                 && let Ok(at) = kinds.binary_search_by(|(kind, _)| kind.cmp(&contender))
@@ -116,18 +109,17 @@ impl<T> KeptLookup<T> {
         (0..2).flat_map(|part| self.chunks.iter().filter_map(move |chunk| chunk.pieces[part].as_ref()))
     }
 
-    /// The result in `view`, or `None` if that means reading more than `budget` instances. `format` makes a piece of some instances,
-    /// and is told whether the last resorts among them count as usable.
+    /// The result in `view`, or `None` if that means reading more than `budget` instances. `format` makes a piece of some instances.
     pub fn update(
         &self,
         view: &View,
         request: &LookupRequest,
         budget: usize,
-        mut format: impl FnMut(&[FoundInstance<'_>], bool) -> T,
+        mut format: impl FnMut(&[FoundInstance<'_>]) -> T,
     ) -> Option<Self> {
         let (label, service) = view.reading_of(request);
         let reader = LeafReader { view, request, label };
-        let reading = (label.to_owned(), view.counts_zones(request.scope));
+        let reading = (label.to_owned(), view.counts_zones(request.scope), view.has_single_writer(service));
         let earlier = if reading == self.reading { self.chunks.as_slice() } else { &[] };
         let leaves = pair_leaves(leaves_of(view, service), earlier);
         if leaves.iter().filter(|(_, old)| old.is_none()).map(|(leaf, _)| leaf.len()).sum::<usize>() > budget
@@ -145,19 +137,19 @@ impl<T> KeptLookup<T> {
             })
             .unzip();
 
-        let needs_held = censuses.iter().any(|census| census.with_held.is_some())
-            && needs_last_resort(sum_counts(&censuses, true).into_keys());
-        let totals = sum_counts(&censuses, needs_held);
+        let mut totals = sum_counts(&censuses);
+        let chosen = view.choose_concession(request, service, totals.keys().copied());
+        totals.retain(|kind, _| kind.needs.is_none() || kind.needs == chosen);
         let places =
             view.rank_contenders(request, service, totals.iter().map(|(kind, count)| (*kind, *count)));
         let places: BTreeMap<_, _> = totals.into_keys().zip(places).collect();
 
         let (mut chunks, mut left) = (Vec::with_capacity(leaves.len()), budget);
         for (((leaf, old), census), found) in leaves.into_iter().zip(&censuses).zip(read) {
-            let uses_last_resorts = needs_held && census.with_held.is_some();
-            let places = census.counts(uses_last_resorts).iter().map(|(kind, _)| places[kind]);
+            let concession = if census.is_conditional { chosen } else { None };
+            let places = census.contenders.iter().map(|(kind, _)| places.get(kind).copied().flatten());
             if let Some(old) = old
-                && old.uses_last_resorts == uses_last_resorts
+                && old.concession == concession
                 && places.clone().eq(old.places.iter().copied())
             {
                 chunks.push(Arc::clone(old));
@@ -166,18 +158,18 @@ impl<T> KeptLookup<T> {
             left = left.checked_sub(leaf.len())?;
             let mut chunk = LookupChunk {
                 census: Arc::clone(census),
-                uses_last_resorts,
+                concession,
                 places: places.collect(),
                 pieces: [None, None],
             };
             let mut found = match found {
-                Some(found) if !uses_last_resorts => found,
-                _ => reader.matching(leaf, uses_last_resorts),
+                Some(found) if !census.is_conditional => found,
+                _ => reader.matching(leaf, concession.as_slice()),
             };
             reader.place(&mut found, &chunk);
             found.sort_by_key(|found| found.node.flapping);
             for part in found.chunk_by(|a, b| a.node.flapping == b.node.flapping) {
-                chunk.pieces[usize::from(part[0].node.flapping)] = Some(format(part, uses_last_resorts));
+                chunk.pieces[usize::from(part[0].node.flapping)] = Some(format(part));
             }
             chunks.push(Arc::new(chunk));
         }
@@ -200,7 +192,7 @@ impl<T> KeptLookup<T> {
                 has_preferred =
                     has_preferred || chunk.places.iter().flatten().any(|(rank, _)| rank.group == 0);
             } else {
-                let mut found = reader.matching(leaf, chunk.uses_last_resorts);
+                let mut found = reader.matching(leaf, chunk.concession.as_slice());
                 reader.place(&mut found, chunk);
                 apart.append(&mut found);
             }
@@ -223,9 +215,9 @@ fn pair_leaves<'l, 'c, T>(
     leaves.into_iter().map(|leaf| (leaf, known.get(&leaf.as_ptr().addr()).copied())).collect()
 }
 
-fn sum_counts(censuses: &[Arc<LeafCensus>], uses_last_resorts: bool) -> BTreeMap<&LookupContender, u64> {
+fn sum_counts(censuses: &[Arc<LeafCensus>]) -> BTreeMap<&LookupContender, u64> {
     let mut totals = BTreeMap::new();
-    for (kind, count) in censuses.iter().flat_map(|census| census.counts(uses_last_resorts)) {
+    for (kind, count) in censuses.iter().flat_map(|census| &census.contenders) {
         *totals.entry(kind).or_default() += count;
     }
     totals

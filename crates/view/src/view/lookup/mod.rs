@@ -6,28 +6,30 @@
 //!
 //! 0. *Writer*: the vetoes of a service with a single [`writer`], which are in the view before any request arrives.
 //! 1. *Match*: tags, port, node, metadata and filter.
-//! 2. *Health*: which of the matching instances are usable ([`evidence`]), and whether last resorts are needed
-//!    ([`super::last_resort`]).
+//! 2. *Health*: the [verdicts](super::verdict) on the matching instances, and whether the request needs a [`concession`].
 //! 3. *Address family*, but never so that a standby replaces a primary. Applications ask for A and AAAA records together.
 //! 4. *Rank* ([`super::preference`]).
 //!
 //! `docs/preference.md` states the rule for users, and the agent's test `lookup_model` compares every interface with it.
 
 mod address;
+mod concession;
 pub(super) mod evidence;
 mod kept;
 mod request;
 pub(super) mod writer;
 
 pub use address::{AddressFamily, InstanceAddress};
+pub use concession::LookupConcession;
+pub(crate) use concession::needs_last_resorts;
 pub use kept::KeptLookup;
 pub use request::{ClusterFailover, InstanceFilter, LookupRequest};
 
 use super::View;
-use super::last_resort::needs_last_resort;
 use super::preference::{InstanceRank, RankTraits, RankedCandidate};
 use super::table::{Instance, Node};
-use crate::model::{Health, Port, PortTrouble, Rtt, ServiceText, is_loopback};
+use super::verdict::InstanceVerdict;
+use crate::model::{Health, InstanceCause, Port, Rtt, ServiceText, Usability};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,12 +43,14 @@ pub struct FoundInstance<'a> {
     pub instance: &'a Arc<Instance>,
     /// Its fields. `port` is the port that the request names.
     pub record: ServiceText<'a>,
+    /// What holds for it in every request.
+    pub verdict: InstanceVerdict,
+    /// The concession that the request makes for it. Responses show its node's checks accordingly.
+    pub concession: Option<LookupConcession>,
     /// Its health for this request: a last resort has a warning if it is needed, and is critical otherwise.
     pub health: Health,
-    /// Whether its health is good enough for the request, and its address leads to it.
+    /// Whether its verdict is good enough for the request.
     pub is_usable: bool,
-    /// Whether it has a loopback address on another host, which would lead callers to their own.
-    pub is_out_of_reach: bool,
     /// `None` unless it is usable, and has the node, the port and the address family of the request.
     pub rank: Option<InstanceRank>,
     /// Its share of the traffic within its group.
@@ -57,7 +61,8 @@ pub struct FoundInstance<'a> {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LookupContender {
     pub(super) traits: RankTraits,
-    pub(super) is_held: bool,
+    /// It competes only if the request makes this concession.
+    needs: Option<LookupConcession>,
     is_in_family: bool,
 }
 
@@ -72,8 +77,6 @@ pub struct LookupResult<'a> {
     pub service: &'a str,
     /// Nearest first if the request asks for that, and otherwise by node and ID. Those on flapping nodes come last.
     pub instances: Vec<FoundInstance<'a>>,
-    /// Whether last resorts count as usable.
-    pub uses_last_resorts: bool,
     /// Whether the request has a usable instance in any address family.
     pub has_usable: bool,
 }
@@ -92,6 +95,11 @@ impl FoundInstance<'_> {
         }
     }
 
+    /// Whether it is a last resort that the request needs.
+    pub fn is_last_resort(&self) -> bool {
+        self.is_usable && self.concession == Some(LookupConcession::LastResort)
+    }
+
     /// Whether it belongs to the best group.
     pub fn is_preferred(&self) -> bool {
         self.rank.is_some_and(|rank| rank.group == 0)
@@ -102,21 +110,9 @@ impl View {
     /// Answers a request from this cluster. The module's documentation has the steps.
     pub fn lookup<'a>(&'a self, request: &'a LookupRequest) -> LookupResult<'a> {
         let (label, service) = self.reading_of(request);
-        let matching = |last_resort: bool| {
-            let all = self.instances_of(service);
-            let found = all.filter_map(|(node, it)| self.matched(request, label, node, it, last_resort));
-            found.collect::<Vec<_>>()
-        };
-        let mut instances = matching(false);
-        let mut uses_last_resorts = false;
-        if self.instances_of(service).any(|(node, it)| node.is_held(it)) {
-            // A filter can read the checks, which differ for a last resort. So it has to run again.
-            let with_held = matching(true);
-            uses_last_resorts = needs_last_resort(self.contenders(request, &with_held).iter());
-            if uses_last_resorts {
-                instances = with_held;
-            }
-        }
+        let concession = self.concession_for(request, label, service);
+        let matched = |(node, instance)| self.matched(request, label, node, instance, concession.as_slice());
+        let mut instances: Vec<_> = self.instances_of(service).filter_map(matched).collect();
         self.sort_by_distance(&request.near, &mut instances, |it| it.node);
         instances.sort_by_key(|it| it.node.flapping);
         let contenders = self.contenders(request, &instances);
@@ -125,7 +121,7 @@ impl View {
         for (found, place) in instances.iter_mut().filter(|found| request.competes(found)).zip(places) {
             found.place(place);
         }
-        LookupResult { service, instances, uses_last_resorts, has_usable: !contenders.is_empty() }
+        LookupResult { service, instances, has_usable: !contenders.is_empty() }
     }
 
     /// [`LookupResult::has_usable`] alone, which normally needs only one instance.
@@ -135,17 +131,36 @@ impl View {
 
     /// Whether the request has no usable instance, or only last resorts whose servers hang.
     pub fn needs_other_cluster(&self, request: &LookupRequest) -> bool {
-        self.competitors(request).all(|found| {
-            found.node.is_held(found.instance)
-                && found.node.port_trouble(found.instance) == Some(PortTrouble::Hung)
-        })
+        self.competitors(request).all(|found| found.verdict.cause == Some(InstanceCause::Hung))
     }
 
     fn competitors<'a>(&'a self, request: &'a LookupRequest) -> impl Iterator<Item = FoundInstance<'a>> {
         let (label, service) = self.reading_of(request);
+        let concession = self.concession_for(request, label, service);
         self.instances_of(service)
-            .filter_map(move |(node, instance)| self.matched(request, label, node, instance, true))
+            .filter_map(move |(node, instance)| {
+                self.matched(request, label, node, instance, concession.as_slice())
+            })
             .filter(move |found| request.competes(found))
+    }
+
+    /// The counts of the verdicts normally show that no instance could gain from a concession.
+    fn concession_for(
+        &self,
+        request: &LookupRequest,
+        label: &str,
+        service: &str,
+    ) -> Option<LookupConcession> {
+        let verdicts = &self.service(service)?.verdicts;
+        if verdicts.with(Usability::LastResort) == 0
+            && (!request.only_passing || verdicts.of(InstanceCause::NodeWarning) == 0)
+        {
+            return None;
+        }
+        let all = self.instances_of(service);
+        let found =
+            all.filter_map(|(node, it)| self.matched(request, label, node, it, LookupConcession::ALL));
+        self.choose_concession(request, service, self.contenders(request, &Vec::from_iter(found)).iter())
     }
 
     /// The number of instances that a lookup may have to read.
@@ -184,39 +199,48 @@ impl View {
         label: &str,
         node: &'a Arc<Node>,
         instance: &'a Arc<Instance>,
-        last_resort: bool,
+        concessions: &[LookupConcession],
     ) -> Option<FoundInstance<'a>> {
         let port_of_label: Option<Port> = request::labelled(instance, label)?;
-        let passes_filter = |filter: &InstanceFilter| filter(self, node, instance, last_resort);
+        // A filter can read the checks, which differ for a last resort.
+        let uses_last_resorts = concessions.contains(&LookupConcession::LastResort);
+        let passes_filter = |filter: &InstanceFilter| filter(self, node, instance, uses_last_resorts);
         if !request.matches(node, instance) || !request.filter.as_ref().is_none_or(passes_filter) {
             return None;
         }
         let mut record = instance.record.read();
         let named = port_of_label.or_else(|| record.named_port(request.port.as_deref()?));
         record.port = named.unwrap_or(record.port);
-        let health = node.health_of(instance, last_resort);
-        let is_out_of_reach = !record.address.is_empty()
-            && is_loopback(record.address)
-            && !node.record.addr.ip().is_loopback()
-            && self.own_member().is_none_or(|own| own.member.key != node.key);
-        let is_usable = match health {
-            _ if is_out_of_reach => false,
-            Health::Passing => true,
-            Health::Warning => !request.only_passing || (last_resort && node.is_held(instance)),
-            Health::Critical | Health::Maintenance => false,
+        let verdict = self.verdict(node, instance);
+        let concession =
+            LookupConcession::needed(request, &verdict).filter(|needed| concessions.contains(needed));
+        let health = match concession {
+            Some(LookupConcession::NodeWarning) => Health::Passing,
+            Some(LookupConcession::LastResort) | None => verdict.health(uses_last_resorts),
+        };
+        let is_usable = match verdict.usability() {
+            Usability::Usable => health == Health::Passing || !request.only_passing,
+            Usability::LastResort => uses_last_resorts,
+            Usability::Excluded => false,
         };
         let weight = if health == Health::Warning { record.weights.warning } else { record.weights.passing };
-        Some(FoundInstance { node, instance, record, health, is_usable, is_out_of_reach, rank: None, weight })
+        Some(FoundInstance {
+            node,
+            instance,
+            record,
+            verdict,
+            concession,
+            health,
+            is_usable,
+            rank: None,
+            weight,
+        })
     }
 
     fn contender(&self, request: &LookupRequest, found: &FoundInstance<'_>) -> Option<LookupContender> {
         request.competes(found).then(|| LookupContender {
-            traits: self.rank_traits(
-                (found.node, found.instance, found.health),
-                found.record.weights,
-                request.scope,
-            ),
-            is_held: found.node.is_held(found.instance),
+            traits: self.rank_traits(found, request.scope),
+            needs: found.concession,
             is_in_family: request.family.includes(found),
         })
     }

@@ -67,7 +67,7 @@ impl Check {
 
 impl Instance {
     /// Whether it is one of several writers, as this agent or a linked cluster has found.
-    pub(crate) fn is_in_conflict(&self) -> bool {
+    pub(in crate::view) fn is_in_conflict(&self) -> bool {
         let mut ids = self.checks.values().map(|check| check.record.id());
         ids.any(|id| id.trim_start_matches(EXPORTED_PREFIX).starts_with(CONFLICT_PREFIX))
     }
@@ -81,7 +81,7 @@ fn health_without_veto(node: &Node, instance: &Instance) -> Health {
 
 /// The instance's own checks tell its role. A warning about its node, such as for a disk that fills up, does not: it must neither
 /// stop writes nor hide a second primary. The node's checks decide only for an instance that has none.
-fn could_be_writer(node: &Node, instance: &Instance) -> bool {
+pub(in crate::view) fn could_be_writer(node: &Node, instance: &Instance) -> bool {
     let mut own = instance.checks.values().filter(|check| !check.is_veto()).peekable();
     node.substitute(instance).is_none()
         && match health_without_veto(node, instance) {

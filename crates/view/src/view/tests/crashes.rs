@@ -90,7 +90,7 @@ fn crashes_are_named_until_any_host_replaces_them() {
 
     assert_eq!(
         shop.world.publish().health_report("web").unwrap().reason,
-        "1 passing; 2 crashed: web on n1 exited with status 1, web on n2 exited with status 1"
+        "1 of 1 returned; 2 crashed: web on n1 exited with status 1, web on n2 exited with status 1"
     );
     shop.start("n2", "web");
     assert_eq!(shop.crashed(), ["n1"]);

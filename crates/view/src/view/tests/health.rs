@@ -32,11 +32,12 @@ fn change(world: &mut World, random: &mut SmallRng) {
     let id = &format!("i{}", random.random_range(0..2));
     let status =
         [CheckStatus::Passing, CheckStatus::Warning, CheckStatus::Critical][random.random_range(0..3)];
-    match random.random_range(0..17) {
+    match random.random_range(0..19) {
         0..=2 => {
             let service = SERVICES[random.random_range(0..2)];
             let mut record = service_record(id, service, &[], random.random_range(0..2));
             let is_writer = service == "db" && random.random();
+            record.address = if random.random_bool(0.15) { "127.0.0.1" } else { "" }.to_owned();
             record.meta.insert(PRIORITY_KEY.to_owned(), random.random_range(0..2).to_string());
             record.meta.insert(SINGLE_WRITER_KEY.to_owned(), is_writer.to_string());
             world.service(node, record);
@@ -46,7 +47,8 @@ fn change(world: &mut World, random: &mut SmallRng) {
         7 => world.no_check(node, id),
         8 => world.check(node, check_record(NODE_MAINTENANCE, None, CheckStatus::Critical, "")),
         9 | 10 => world.no_check(node, NODE_MAINTENANCE),
-        16 => world.check(node, check_record("disk", None, status.min(CheckStatus::Warning), "")),
+        16 | 17 => world.check(node, check_record("disk", None, status, "")),
+        18 => world.no_check(node, "disk"),
         11 => {
             let state =
                 if random.random_bool(0.2) { CatalogState::Unreached } else { CatalogState::Complete };
@@ -58,7 +60,8 @@ fn change(world: &mut World, random: &mut SmallRng) {
             let member = Member {
                 flapping: random.random_bool(0.1),
                 held: status == Failed && random.random_bool(0.3),
-                silence: (status == Alive && random.random_bool(0.1)).then_some(Silence::Host),
+                silence: (status == Alive && random.random_bool(0.2))
+                    .then(|| if random.random() { Silence::Host } else { Silence::Agent }),
                 open_ports: (status == Failed && random.random_bool(0.3)).then(|| Arc::new([(1, 1)].into())),
                 ..member(node, status)
             };
@@ -89,9 +92,11 @@ fn health_from_lookup(view: &View, service: &str) -> ServiceHealth {
     let has_problem = |found: &FoundInstance<'_>| match found.health {
         Health::Maintenance => false,
         Health::Critical => !view.has_single_writer(service),
+        _ if !found.is_usable => false,
         Health::Warning => true,
         Health::Passing => {
             found.node.flapping
+                || found.node.is_unchecked()
                 || found.node.is_silent_for(found.instance)
                 || found.node.serf.health() != Health::Passing
         }
@@ -110,6 +115,25 @@ fn health_from_lookup(view: &View, service: &str) -> ServiceHealth {
         ServiceHealth::Degraded
     } else {
         ServiceHealth::Healthy
+    }
+}
+
+/// A request for passing instances gets no worse priority than an instance has whose only warning is its node's.
+fn assert_no_failover_for_a_node_warning(view: &View, service: &str, context: &str) {
+    let mut request = LookupRequest::new(service, Some(PreferenceScope::Silence));
+    let has_only_node_warning = |found: &&FoundInstance<'_>| {
+        found.is_usable
+            && found.health == Health::Warning
+            && !found.node.is_held(found.instance)
+            && found.instance.checks.values().all(|check| check.health() == Health::Passing)
+    };
+    let priority = |found: &FoundInstance<'_>| found.instance.record.priority();
+    let all = view.lookup(&request).instances;
+    let Some(warned) = all.iter().filter(has_only_node_warning).map(priority).min() else { return };
+    request.only_passing = true;
+    match view.lookup(&request).preferred().next() {
+        Some(found) => assert!(priority(&found) <= warned, "{context}: a failover"),
+        None => assert!(!view.has_single_writer(service), "{context}: the writer is lost"),
     }
 }
 
@@ -147,6 +171,7 @@ fn health_agrees_with_lookups_after_random_changes() {
                     assert_eq!(health, health_from_lookup(&view, service), "{context}");
                 }
                 assert_eq!(health.is_available(), !returned(&view, service).is_empty(), "{context}");
+                assert_no_failover_for_a_node_warning(&view, service, &context);
                 let before = earlier.health(service).filter(|(before, _)| *before == health);
                 if health != ServiceHealth::Vanished {
                     assert_eq!(since_ms, before.map_or(step, |(_, since_ms)| since_ms), "{context}");
@@ -170,6 +195,8 @@ fn health_agrees_with_lookups_after_random_changes() {
             if view.has_single_writer("db") {
                 let mut writer = passing(&view, "db");
                 writer.retain(|_| passing(&view, "db").len() == 1 && view.catalog_state().is_confirmed());
+                writer
+                    .retain(|instance| instance.record.read().address.is_empty() || &**instance.node == "n1");
                 assert!(usable.map(|found| found.instance).eq(writer), "seed {seed}, step {step}");
             } else {
                 assert!(view.instances_of("db").all(|(_, it)| !it.checks.values().any(Check::is_veto)));
@@ -186,7 +213,10 @@ fn two_writers_are_in_conflict_until_one_is_drained() {
     world.service("n2", database("a"));
     world.service("n3", database("b"));
     world.check("n3", check_record("leader", Some("b"), CheckStatus::Critical, ""));
-    assert_eq!(report(&mut world, "db").unwrap(), "healthy: the writer is a on n2");
+    assert_eq!(
+        report(&mut world, "db").unwrap(),
+        "healthy: the writer is a on n2: 1 of 2 returned, 1 not the writer"
+    );
     let index = world.publish().service_index("db");
 
     world.check("n3", check_record("leader", Some("b"), CheckStatus::Passing, ""));
@@ -334,12 +364,12 @@ fn hosts_that_came_and_went_stop_degrading_their_service() {
     let mut world = World::with_nodes(&hosts);
     hosts.iter().for_each(|host| world.service(host, service_record("a", "web", &[], 80)));
     hosts[1..].iter().for_each(|host| world.builder.set_member(member(host, MemberStatus::Failed)));
-    assert_eq!(report(&mut world, "web").unwrap(), "degraded: 1 passing, 4 on a failed host");
+    assert_eq!(report(&mut world, "web").unwrap(), "degraded: 1 of 5 returned, 4 on a failed host");
     let earlier = world.publish();
 
     world.builder.set_clock(6 * MINUTE_MS);
     world.builder.expire_held(0);
-    assert_eq!(report(&mut world, "web").unwrap(), "healthy: 1 passing, 4 on a host that is gone");
+    assert_eq!(report(&mut world, "web").unwrap(), "healthy: 1 of 5 returned, 4 on a host that is gone");
     assert!(world.publish().rerouted_since(&earlier).contains("web"), "the history notices it");
 }
 

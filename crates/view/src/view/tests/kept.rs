@@ -8,13 +8,12 @@ use rand::{RngExt as _, SeedableRng as _};
 const NODES: usize = 12;
 
 /// Everything that a response can show of an instance.
-fn describe(
-    all: &[FoundInstance<'_>],
-    uses_last_resorts: bool,
-) -> Vec<impl PartialEq + std::fmt::Debug + use<>> {
+fn describe(all: &[FoundInstance<'_>]) -> Vec<impl PartialEq + std::fmt::Debug + use<>> {
     let one = |found: &FoundInstance<'_>| {
+        let uses_last_resorts = found.concession == Some(LookupConcession::LastResort);
         let checks: Vec<_> = found.node.checks_for(found.instance, uses_last_resorts).cloned().collect();
-        let place = (found.health, found.is_usable, found.rank, found.weight);
+        let place =
+            (found.verdict, found.concession, found.health, found.is_usable, found.rank, found.weight);
         (Arc::clone(found.instance), Arc::clone(&found.node.record), checks, place)
     };
     all.iter().map(one).collect()
@@ -82,7 +81,7 @@ fn differences(
     after: &[RoutedInstance],
 ) -> (Vec<impl PartialEq + std::fmt::Debug + use<>>, bool) {
     let state = |routed: &RoutedInstance| {
-        (Arc::clone(&routed.instance), routed.health, routed.exclusion, routed.weight)
+        (Arc::clone(&routed.instance), routed.health, routed.exclusion, routed.cause, routed.weight)
     };
     let changed = pair_instances(before, after)
         .map(|(old, new)| (old.map(state), new.map(state)))
@@ -110,10 +109,10 @@ fn kept_lookups_agree_with_new_ones_after_random_changes() {
             for (number, (request, kept)) in all.iter_mut().enumerate() {
                 *kept = kept.update(&view, request, usize::MAX, describe).unwrap();
                 let new = view.lookup(request);
-                let expected = describe(&new.instances, new.uses_last_resorts);
+                let expected = describe(&new.instances);
                 assert!(kept.pieces().flatten().eq(&expected), "seed {seed}, step {step}, request {number}");
                 assert_eq!(view.has_usable(request), new.has_usable, "seed {seed}, step {step}");
-                with_last_resorts += usize::from(new.uses_last_resorts);
+                with_last_resorts += usize::from(new.instances.iter().any(FoundInstance::is_last_resort));
             }
             let tracked = tracker.compare(&fold("web"), &earlier, &view);
             let (changed, has_stayed) = differences(&tracked.before, &tracked.after);
@@ -137,7 +136,7 @@ fn change_of_an_instance_or_a_host_is_read_with_a_few_neighbours() {
         ["a", "b", "c"].iter().for_each(|id| world.service(node, service_record(id, "web", &[], 80)));
     }
     let request = LookupRequest::new("web", Some(PreferenceScope::Zone));
-    let count = |found: &[FoundInstance<'_>], _| found.iter().filter(|found| found.is_preferred()).count();
+    let count = |found: &[FoundInstance<'_>]| found.iter().filter(|found| found.is_preferred()).count();
     let mut kept = KeptLookup::default().update(&world.publish(), &request, 1_500, count).unwrap();
     let mut preferred = |world: &mut World| {
         kept = kept.update(&world.publish(), &request, 48, count).expect("two leaves are enough");
@@ -158,7 +157,7 @@ fn outdated_lookup_keeps_no_instance_alive() {
     let mut world = World::with_nodes(&["n0"]);
     world.service("n0", service_record("a", "web", &[], 80));
     let request = LookupRequest::new("web", None);
-    let first = |found: &[FoundInstance<'_>], _| Arc::downgrade(found[0].instance);
+    let first = |found: &[FoundInstance<'_>]| Arc::downgrade(found[0].instance);
     let kept = KeptLookup::default().update(&world.publish(), &request, 1, first).unwrap();
     drop(world);
     assert_eq!(Vec::from_iter(kept.pieces().map(std::sync::Weak::strong_count)), [0]);

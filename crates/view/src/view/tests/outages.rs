@@ -95,12 +95,16 @@ fn outage_is_planned_only_while_a_drain_explains_it_however_often_the_agent_rest
     assert_eq!(outcomes.len(), 4);
 }
 
+fn is_on_last_resort(world: &mut World, service: &str) -> bool {
+    world.publish().health(service).unwrap().0 == crate::model::ServiceHealth::LastResort
+}
+
 #[test]
 fn draining_a_last_resort_is_not_planned() {
     let mut world = World::with_nodes(&NODES);
     world.service("n2", service_record("web", "web", &[], 0));
     world.builder.set_member(member("n2", MemberStatus::Failed));
-    assert!(world.publish().is_last_resort("web"));
+    assert!(is_on_last_resort(&mut world, "web"));
 
     world.check("n2", check_record(NODE_MAINTENANCE, None, CheckStatus::Critical, ""));
 
@@ -129,7 +133,7 @@ fn closed_tcp_port_excludes_an_instance_unless_it_may_serve_only_udp() {
             world.builder.set_member(member("n2", MemberStatus::Failed));
 
             assert_eq!(
-                world.publish().is_last_resort("stats"),
+                is_on_last_resort(&mut world, "stats"),
                 is_kept && !was_open,
                 "{id} {kinds:?} {was_open}"
             );

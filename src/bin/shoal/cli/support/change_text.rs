@@ -3,7 +3,7 @@
 use crate::cli::support::check_output;
 use crate::console::table::on_one_line;
 use shoal::serve::history::EventName;
-use shoal_protocol::model::CheckStatus;
+use shoal_protocol::model::{CheckStatus, Health};
 use shoal_types::api::{ChangeEvent, InstanceReport, RoutingEvent, RoutingRow, instance_name};
 
 /// Whether another change says the same: a change of the member, or of the instance that a check came with.
@@ -20,16 +20,14 @@ pub(in crate::cli) fn describe(change: &ChangeEvent) -> (String, Option<CheckSta
     let event = change.event.as_deref().and_then(EventName::parse);
     let (id, mut status) = match (check, &change.instance, &change.member) {
         (Some(check), ..) => (Some(&check.id), check.status.as_str()),
-        (_, Some(instance), _) => {
-            (Some(&instance.service.id), instance.status.as_deref().unwrap_or_default())
-        }
+        (_, Some(instance), _) => (Some(&instance.service.id), instance.status.map_or("", Health::as_str)),
         (.., Some(Some(member))) => (None, member.status.as_str()),
         _ => (None, ""),
     };
     let detail = match event {
         Some(EventName::MaintenanceOn) => check.map_or("", |check| &check.notes),
         Some(EventName::MaintenanceOff | EventName::CheckRemoved) => {
-            status = change.status.as_deref().unwrap_or_default();
+            status = change.status.map_or("", Health::as_str);
             ""
         }
         _ if status == "passing" => "",

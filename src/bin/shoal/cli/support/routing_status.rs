@@ -170,7 +170,7 @@ pub(in crate::cli) async fn instances_at(
     let has_tag =
         |row: &RoutingRow, tag: &String| row.tags.iter().any(|own| own.to_lowercase() == tag.to_lowercase());
     let matches = |row: &&RoutingRow| {
-        (!selection.passing || row.status == "passing")
+        (!selection.passing || row.status == Health::Passing)
             && selection.node.as_ref().is_none_or(|node| row.node.eq_ignore_ascii_case(node))
             && selection.tags.iter().all(|tag| has_tag(row, tag))
     };
@@ -201,7 +201,7 @@ pub(in crate::cli) async fn instances_at(
                 row.node.clone(),
                 row.id.clone(),
                 Endpoint::join(&row.address, row.port),
-                row.status.clone(),
+                row.status.to_string(),
                 row.tags.join(","),
             ],
             routing: Some(&row.routing),

@@ -118,6 +118,7 @@ mod tests {
             reason: "a reason".to_owned(),
             instances: 2,
             usable: 1,
+            returned: 0,
             single_writer: false,
             drained: false,
             last_writer: None,
