@@ -66,7 +66,7 @@ fn lookup(reader: &ViewReader, names: &[String], first: usize) -> (f64, f64, usi
 fn publish_cost(observer: &mut Observer, owner: NodeKey, instances: usize) {
     let id = observer.agent.entry_keys(owner).find_map(|k| match &k {
         EntryKey::Check(id) => Some(id.clone()),
-        EntryKey::Node | EntryKey::Service(_) | EntryKey::Unknown(..) => None,
+        EntryKey::Node | EntryKey::Service(_) | EntryKey::Other(..) => None,
     });
     let Some(id) = id else { return };
     let key = EntryKey::Check(id.clone());

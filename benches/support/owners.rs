@@ -315,7 +315,7 @@ pub(crate) fn copy_entry(agent: &Agent, builder: &mut ViewBuilder, owner: NodeKe
         EntryKey::Check(_) => {
             builder.put_check(owner, record::unpack_check(found.2).expect("a check"));
         }
-        EntryKey::Unknown(..) => panic!("not in this bench"),
+        EntryKey::Other(..) => panic!("not in this bench"),
     }
 }
 

@@ -10,11 +10,14 @@ use std::fs;
 const NUMBER_WORDS: [&str; 12] =
     ["one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven", "twelve"];
 
-/// The value of a constant, or the number of a frame if `name` is in quotes. A duration is in seconds.
+/// The value of a constant, the number of a frame if `name` is in quotes, or the number of a row if `name` is
+/// `table::ROW`. A duration is in seconds.
 fn constant(file: &str, name: &str) -> Result<f64, String> {
     let source = fs::read_to_string(root().join(file)).map_err(|error| error.to_string())?;
     let definition = if name.starts_with('"') {
         format!(r"(\s)([0-9]+) {name}")
+    } else if let Some((table, row)) = name.split_once("::") {
+        format!(r"mod {table}:[^}}]*?(\s)([0-9]+) +{row} ")
     } else {
         format!(r"const {name}: [^=]+=\s*(?:Duration::from_(secs|millis)\()?([0-9_.]+)\)?;")
     };
@@ -66,4 +69,20 @@ fn numbers_of_the_specification_match_the_constants() {
     let faults: Vec<String> =
         rows.filter_map(|row| Some(format!("{row}: {}", compare(&text, row).err()?))).collect();
     assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+#[test]
+fn every_entry_kind_and_extension_field_is_compared() {
+    let source =
+        fs::read_to_string(root().join("crates/protocol/src/model/wire_numbers.rs")).expect("is there");
+    let tables = Regex::new(r"mod (\w+):([^}]*)").expect("is valid");
+    let rows = Regex::new(r"(?m)^ +[0-9]+ +(\w+)").expect("is valid");
+    assert!(tables.is_match(&source));
+    for table in tables.captures_iter(&source) {
+        for row in rows.captures_iter(&table[2]) {
+            let name = format!("{}::{}", &table[1], &row[1]);
+            let is_listed = include_str!("protocol_numbers.tsv").contains(&format!("\t{name}\t"));
+            assert!(is_listed, "{name} needs a row in protocol_numbers.tsv");
+        }
+    }
 }

@@ -300,7 +300,7 @@ fn example_in_the_specification_is_correct() {
 #[test]
 fn keeps_records_of_unknown_kinds_unchanged() {
     let key = record::key_from_parts(9, "from the future").expect("is carried");
-    assert!(matches!(key, EntryKey::Unknown(9, _)));
+    assert!(matches!(key, EntryKey::Other(9, _)));
     let kept = record::pack(&key, b"whatever").expect("is not looked into");
     assert_eq!(record::body(&kept).as_deref(), Some(&b"whatever"[..]));
 }

@@ -323,7 +323,7 @@ impl Reference {
                 EntryKey::Service(_) => services += 1,
                 EntryKey::Check(_) => checks += 1,
                 EntryKey::Node => {}
-                EntryKey::Unknown(..) => {
+                EntryKey::Other(..) => {
                     let value = agent.value(own, &key);
                     values.extend(value.map(|(key, _, _, bytes)| (key, Bytes::copy_from_slice(bytes))));
                 }

@@ -268,7 +268,7 @@ fn named(key: &EntryKey) -> String {
     match key {
         EntryKey::Service(id) => format!("service {:?}", id.as_str()),
         EntryKey::Check(id) => format!("check {:?}", id.as_str()),
-        EntryKey::Node | EntryKey::Unknown(..) => "this".to_owned(),
+        EntryKey::Node | EntryKey::Other(..) => "this".to_owned(),
     }
 }
 

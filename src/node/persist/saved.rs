@@ -257,7 +257,7 @@ fn around_entries<'a>(
         match key {
             EntryKey::Service(id) => services.push(id.to_string()),
             EntryKey::Check(id) => checks.push(id.to_string()),
-            EntryKey::Node | EntryKey::Unknown(..) => {}
+            EntryKey::Node | EntryKey::Other(..) => {}
         }
     }
     services.extend(local.checks.suspended().iter().map(|id| suspended(id.as_str())));

@@ -7,8 +7,8 @@ use super::state::InstanceState;
 use crate::client::{Endpoint, format_duration};
 use crate::model::{
     ActiveCheck, CheckDefinition, CheckKind, CheckTarget, CheckText, OnAgentFailure, PRIORITY_KEY,
-    PackedCheck, PackedService, REMOVAL_DELAY_FIELD, ServiceLocality, ServiceRecord, named_ports,
-    names_secret, tagged_urls, without_keys, without_passwords,
+    PackedCheck, PackedService, ServiceLocality, ServiceRecord, check_field, named_ports, names_secret,
+    tagged_urls, without_keys, without_passwords,
 };
 use crate::view::{ChangeKind, EventName, Observation, ReplacedRecord};
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,8 +118,8 @@ impl RecordDifference {
         } = old.read();
         let mut new = new.read();
         // A check has this field only while it is critical.
-        extensions.remove(&REMOVAL_DELAY_FIELD);
-        new.extensions.remove(&REMOVAL_DELAY_FIELD);
+        extensions.remove(&check_field::REMOVAL_DELAY);
+        new.extensions.remove(&check_field::REMOVAL_DELAY);
         self.field("type", kind, new.kind);
         self.field("interval", interval, new.interval);
         self.field("timeout", timeout, new.timeout);

@@ -17,9 +17,9 @@ use super::registry::LocalRegistry;
 use super::replica::OwnTable;
 use super::replica::catalog::Catalog;
 use crate::model::remote_drains::{DrainId, DrainLedger, DrainState};
-use crate::model::{Instant, LocalError, NodeKey};
+use crate::model::{Instant, LocalError, NodeKey, entry_kind};
 use crate::wire::codec;
-use crate::wire::remote_drain::{self, REMOTE_DRAIN_KIND};
+use crate::wire::remote_drain;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ impl DrainCarrier {
         saved.states().for_each(|(id, state)| self.merge(id, state));
         self.brought.extend(saved.active().map(|(id, _)| id).filter(|id| saved.is_brought(*id)));
         for (owner, table) in catalog.owners() {
-            let entries = table.entries().filter(|entry| entry.kind() == REMOTE_DRAIN_KIND);
+            let entries = table.entries().filter(|entry| entry.kind() == entry_kind::REMOTE_DRAIN);
             for id in entries.filter_map(|entry| remote_drain::id_of(&entry.key())) {
                 self.handle_entry(owner, id, catalog, cx);
             }

@@ -1,9 +1,8 @@
-use super::{ActiveCheck, CheckId, CheckStatus, Extensions, InstanceId, NodeName, OUTPUT_BYTES_MAX};
+use super::{
+    ActiveCheck, CheckId, CheckStatus, Extensions, InstanceId, NodeName, OUTPUT_BYTES_MAX, check_field,
+};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The extension field of a check that removes its instance after being critical for this many seconds.
-pub const REMOVAL_DELAY_FIELD: u16 = 1;
 
 /// A check as the catalog has it, known to every agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +51,7 @@ impl CheckRecord {
     /// tell such a removal from a deregistration.
     pub fn set_removal_delay(&mut self, delay: Duration) {
         let seconds = u32::try_from(delay.as_secs()).unwrap_or(u32::MAX);
-        self.extensions.insert(REMOVAL_DELAY_FIELD, seconds.to_le_bytes().to_vec());
+        self.extensions.insert(check_field::REMOVAL_DELAY, seconds.to_le_bytes().to_vec());
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::{
     CheckStatus, DismissalCause, HolderPhase, InstanceId, LocalError, ServiceDefinition, ServiceName,
+    service_field,
 };
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -56,12 +57,9 @@ pub struct HolderClaim {
 impl HolderClaim {
     /// Makes its weights override the definition's even if they are the default, which clients send unasked.
     pub fn insist_on_weights(&mut self) {
-        self.service.service.extensions.insert(OWN_WEIGHTS_FIELD, Vec::new());
+        self.service.service.extensions.insert(service_field::OWN_WEIGHTS, Vec::new());
     }
 }
-
-/// The extension field that marks this in a holder's description. It is saved with the holder, but never published.
-pub(crate) const OWN_WEIGHTS_FIELD: u16 = 7;
 
 /// What the agent has decided about a holder. The holder returns it with each heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

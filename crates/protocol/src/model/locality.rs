@@ -1,9 +1,6 @@
 //! The region and zone that a registration names. An extension field holds them.
 
-use super::{Extensions, NodeRecord, PackedService, ServiceRecord};
-
-/// The extension field of a service: its region, a line feed, and its zone.
-const LOCALITY_FIELD: u16 = 4;
+use super::{Extensions, NodeRecord, PackedService, ServiceRecord, service_field};
 
 /// Where an instance runs. Each text is one line, and can be empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +21,8 @@ impl ServiceLocality {
     /// Where an instance is: what its registration names, and else where its host is.
     pub fn of_instance(instance: &PackedService, node: &NodeRecord) -> Self {
         let host = Self::of_node(node);
-        let Some(own) = instance.extension(LOCALITY_FIELD).and_then(|bytes| Self::decode(&bytes)) else {
+        let Some(own) = instance.extension(service_field::LOCALITY).and_then(|bytes| Self::decode(&bytes))
+        else {
             return host;
         };
         let either = |own: String, of_host| if own.is_empty() { of_host } else { own };
@@ -38,7 +36,7 @@ impl ServiceLocality {
 
     /// Reads it from the extension fields of a service. `None` if it is missing or damaged.
     pub fn of(extensions: &Extensions) -> Option<Self> {
-        Self::decode(extensions.get(&LOCALITY_FIELD)?)
+        Self::decode(extensions.get(&service_field::LOCALITY)?)
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
@@ -51,9 +49,9 @@ impl ServiceRecord {
     /// Sets where the instance runs. Two empty texts remove it.
     pub fn set_locality(&mut self, ServiceLocality { region, zone }: &ServiceLocality) {
         if region.is_empty() && zone.is_empty() {
-            self.extensions.remove(&LOCALITY_FIELD);
+            self.extensions.remove(&service_field::LOCALITY);
         } else {
-            self.extensions.insert(LOCALITY_FIELD, format!("{region}\n{zone}").into_bytes());
+            self.extensions.insert(service_field::LOCALITY, format!("{region}\n{zone}").into_bytes());
         }
     }
 }

@@ -1,12 +1,10 @@
 //! What a node tells the others about the migration for which it is configured.
 
-use super::{KeyId, NodeRecord};
+use super::{KeyId, NodeRecord, node_field};
 
 /// A deadline that is further away than this, 30 days, is reported as a likely mistake.
 pub const MIGRATION_MS_MAX: u64 = 30 * 24 * 3_600_000;
 
-/// The extension field of a node's record: the deadline (u64, little endian), a byte of flags, and the name.
-const MIGRATION_FIELD: u16 = 4;
 const CHANGES_KEYS: u8 = 1;
 const CHANGES_NAME: u8 = 2;
 const IS_MISMATCHED: u8 = 4;
@@ -29,7 +27,7 @@ pub struct MigrationNotice {
 impl MigrationNotice {
     /// Reads the notice of a node, if it has a valid one.
     pub fn of(node: &NodeRecord) -> Option<Self> {
-        let (until, rest) = node.extensions.get(&MIGRATION_FIELD)?.split_first_chunk()?;
+        let (until, rest) = node.extensions.get(&node_field::MIGRATION)?.split_first_chunk()?;
         let (flags, name) = rest.split_first()?;
         Some(Self {
             cluster: String::from_utf8(name.to_vec()).ok()?,
@@ -54,6 +52,6 @@ impl MigrationNotice {
             + u8::from(self.changes_name) * CHANGES_NAME
             + u8::from(self.is_mismatched) * IS_MISMATCHED;
         let bytes = [&self.until_unix_ms.to_le_bytes()[..], &[flags], self.cluster.as_bytes()].concat();
-        node.extensions.insert(MIGRATION_FIELD, bytes);
+        node.extensions.insert(node_field::MIGRATION, bytes);
     }
 }

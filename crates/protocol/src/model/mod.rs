@@ -40,16 +40,16 @@ mod text;
 mod text_rules;
 mod time;
 mod user_event;
+mod wire_numbers;
 
 pub use active_check::{ActiveCheck, CheckTarget, CheckTls, HttpCheck};
 pub use catalog_state::{CatalogEvent, CatalogState, RememberedMember};
-pub use check::{Alias, CheckDefinition, CheckKind, CheckRecord, REMOVAL_DELAY_FIELD};
+pub use check::{Alias, CheckDefinition, CheckKind, CheckRecord};
 pub use cluster_part::ClusterPart;
 pub use consul_copy::{COPY_MARK, copy_id};
 pub use coordinate::{COORDINATE_DIMENSIONS, Coordinate, Rtt};
 pub use duration::{DURATION_WANT, parse_duration, show_duration};
 pub use encoding::{EncodingError, read_text};
-pub(crate) use holder_commands::OWN_WEIGHTS_FIELD;
 pub use holder_commands::{
     ClaimResponse, HolderClaim, HolderCommand, HolderError, HolderReceipt, HolderRole,
 };
@@ -97,6 +97,7 @@ pub use user_event::{
     USER_EVENT_BYTES_MAX, USER_EVENT_FILTER_BYTES_MAX, USER_EVENT_REGEX_BYTES_MAX,
     USER_EVENTS_PER_MINUTE_MAX, UserEvent, UserEventContent, UserEventError, UserEventId,
 };
+pub use wire_numbers::{check_field, entry_kind, node_field, service_field};
 
 // Clients of the agent use these types as well.
 #[doc(inline)]
@@ -111,7 +112,8 @@ pub use shoal_types::{
 
 use std::collections::BTreeMap;
 
-/// Fields that a newer version added to a record, by field number. An agent relays them without reading them.
+/// The optional fields of a record, by their number in [`node_field`], [`service_field`] or [`check_field`].
+/// An agent also relays the fields that it does not know.
 pub type Extensions = BTreeMap<u16, Vec<u8>>;
 
 /// Identifies a catalog entry of one owner. The order puts the node's own record first.
@@ -123,22 +125,22 @@ pub enum EntryKey {
     Service(InstanceId),
     /// One check of the node or of one of its instances.
     Check(CheckId),
-    /// Any other entry: the number of its kind, and its id. Values, prepared queries, port reports and parts of large
-    /// services have such keys. Kinds that this version does not know are relayed, but never shown.
-    Unknown(u8, std::sync::Arc<str>),
+    /// Any other entry: its number in [`entry_kind`], and its id. Kinds that this version does not know are
+    /// relayed, but never shown.
+    Other(u8, std::sync::Arc<str>),
 }
 
 impl EntryKey {
-    /// Returns the key of the entry with this kind number and id. The key is [`Self::Unknown`] if this
-    /// version does not know the kind, or if the id is invalid for it.
+    /// Returns the key of the entry with this kind number and id. The key is [`Self::Other`] if the kind
+    /// has no variant of its own, or if the id is invalid for it.
     pub fn from_parts(kind: u8, id: &str) -> Self {
-        let known = match kind {
-            0 if id.is_empty() => Some(Self::Node),
-            1 => InstanceId::new(id).ok().map(Self::Service),
-            2 => CheckId::new(id).ok().map(Self::Check),
+        let typed = match kind {
+            entry_kind::NODE if id.is_empty() => Some(Self::Node),
+            entry_kind::SERVICE => InstanceId::new(id).ok().map(Self::Service),
+            entry_kind::CHECK => CheckId::new(id).ok().map(Self::Check),
             _ => None,
         };
-        known.unwrap_or_else(|| Self::Unknown(kind, std::sync::Arc::from(id)))
+        typed.unwrap_or_else(|| Self::Other(kind, std::sync::Arc::from(id)))
     }
 }
 

@@ -1,4 +1,4 @@
-use super::{Extensions, KeyId, NodeId, NodeName};
+use super::{Extensions, KeyId, NodeId, NodeName, node_field};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -22,22 +22,6 @@ pub struct NodeRecord {
     pub extensions: Extensions,
 }
 
-/// The extension field that lists the node's keys.
-const KEYS_FIELD: u16 = 1;
-/// The extension field with the node's `suspicion_min` in milliseconds.
-const SUSPICION_MIN_FIELD: u16 = 3;
-/// The extension field of a node that has a join program.
-const JOIN_PROGRAM_FIELD: u16 = 5;
-/// The extension field of a node that relays records along trees. One live member without it makes the whole cluster gossip.
-const RELAY_FIELD: u16 = 6;
-/// The extension field of a node that marks its returns in its table.
-const RETURN_MARKS_FIELD: u16 = 7;
-/// The extension field of a node that has neither a data directory nor a fixed port.
-const TRANSIENT_FIELD: u16 = 8;
-/// The extension field with the address of the node's metrics listener.
-const METRICS_FIELD: u16 = 9;
-/// The extension field that lists the keys of a key file which is unrelated to the node's keyring.
-const OFFERED_KEYS_FIELD: u16 = 10;
 /// The `suspicion_min` of nodes whose record has no such field.
 const SUSPICION_MIN: Duration = Duration::from_secs(2);
 
@@ -66,21 +50,21 @@ impl NodeRecord {
     /// The ids of the keys with which the node can decrypt datagrams. The first one is the key that it
     /// encrypts with. Returns `None` if the record does not list keys.
     pub fn keys(&self) -> Option<Vec<KeyId>> {
-        self.key_ids(KEYS_FIELD)
+        self.key_ids(node_field::KEYS)
     }
 
     /// Lists these keys in the record. An empty slice removes the list.
     pub fn set_keys(&mut self, ids: &[KeyId]) {
-        self.set_key_ids(KEYS_FIELD, ids);
+        self.set_key_ids(node_field::KEYS, ids);
     }
 
     /// The ids of the keys in the node's key file, if the node wants the cluster to rotate to them.
     pub(crate) fn offered_keys(&self) -> Vec<KeyId> {
-        self.key_ids(OFFERED_KEYS_FIELD).unwrap_or_default()
+        self.key_ids(node_field::OFFERED_KEYS).unwrap_or_default()
     }
 
     pub(crate) fn set_offered_keys(&mut self, ids: &[KeyId]) {
-        self.set_key_ids(OFFERED_KEYS_FIELD, ids);
+        self.set_key_ids(node_field::OFFERED_KEYS, ids);
     }
 
     fn key_ids(&self, field: u16) -> Option<Vec<KeyId>> {
@@ -99,57 +83,57 @@ impl NodeRecord {
 
     /// `None` if the node has no join program.
     pub(crate) fn join_program(&self) -> Option<JoinProgramStatus> {
-        let works =
-            self.extensions.get(&JOIN_PROGRAM_FIELD)?.first() == Some(&(JoinProgramStatus::Works as u8));
+        let works = self.extensions.get(&node_field::JOIN_PROGRAM)?.first()
+            == Some(&(JoinProgramStatus::Works as u8));
         Some(if works { JoinProgramStatus::Works } else { JoinProgramStatus::Fails })
     }
 
     pub(crate) fn set_join_program(&mut self, status: Option<JoinProgramStatus>) {
         match status {
-            Some(status) => self.extensions.insert(JOIN_PROGRAM_FIELD, vec![status as u8]),
-            None => self.extensions.remove(&JOIN_PROGRAM_FIELD),
+            Some(status) => self.extensions.insert(node_field::JOIN_PROGRAM, vec![status as u8]),
+            None => self.extensions.remove(&node_field::JOIN_PROGRAM),
         };
     }
 
     /// Whether the node relays records along trees.
     pub(crate) fn is_relay(&self) -> bool {
-        self.extensions.contains_key(&RELAY_FIELD)
+        self.extensions.contains_key(&node_field::RELAY)
     }
 
     pub(crate) fn mark_relay(&mut self) {
-        self.extensions.insert(RELAY_FIELD, Vec::new());
+        self.extensions.insert(node_field::RELAY, Vec::new());
     }
 
     /// The address of the node's metrics listener. An unspecified IP address stands for the node's own.
     pub fn metrics_addr(&self) -> Option<SocketAddr> {
-        str::from_utf8(self.extensions.get(&METRICS_FIELD)?).ok()?.parse().ok()
+        str::from_utf8(self.extensions.get(&node_field::METRICS)?).ok()?.parse().ok()
     }
 
     pub(crate) fn set_metrics_addr(&mut self, addr: SocketAddr) {
-        self.extensions.insert(METRICS_FIELD, addr.to_string().into_bytes());
+        self.extensions.insert(node_field::METRICS, addr.to_string().into_bytes());
     }
 
     /// Whether the node cannot come back as it is.
     pub(crate) fn is_transient(&self) -> bool {
-        self.extensions.contains_key(&TRANSIENT_FIELD)
+        self.extensions.contains_key(&node_field::TRANSIENT)
     }
 
     pub(crate) fn mark_transient(&mut self) {
-        self.extensions.insert(TRANSIENT_FIELD, Vec::new());
+        self.extensions.insert(node_field::TRANSIENT, Vec::new());
     }
 
     /// Whether the node marks its returns in its table.
     pub(crate) fn marks_returns(&self) -> bool {
-        self.extensions.contains_key(&RETURN_MARKS_FIELD)
+        self.extensions.contains_key(&node_field::RETURN_MARKS)
     }
 
     pub(crate) fn promise_return_marks(&mut self) {
-        self.extensions.insert(RETURN_MARKS_FIELD, Vec::new());
+        self.extensions.insert(node_field::RETURN_MARKS, Vec::new());
     }
 
     /// The node's own setting of `suspicion_min`: the time that it needs to refute a suspicion.
     pub fn suspicion_min(&self) -> Duration {
-        let bytes = self.extensions.get(&SUSPICION_MIN_FIELD);
+        let bytes = self.extensions.get(&node_field::SUSPICION_MIN);
         let ms = bytes.and_then(|bytes| Some(u32::from_le_bytes(bytes.as_slice().try_into().ok()?)));
         ms.map_or(SUSPICION_MIN, |ms| Duration::from_millis(ms.into()))
     }
@@ -157,10 +141,10 @@ impl NodeRecord {
     /// Sets the node's `suspicion_min`. The default takes no room in the record.
     pub(crate) fn set_suspicion_min(&mut self, value: Duration) {
         if value == SUSPICION_MIN {
-            self.extensions.remove(&SUSPICION_MIN_FIELD);
+            self.extensions.remove(&node_field::SUSPICION_MIN);
         } else {
             let ms = u32::try_from(value.as_millis()).unwrap_or(u32::MAX);
-            self.extensions.insert(SUSPICION_MIN_FIELD, ms.to_le_bytes().to_vec());
+            self.extensions.insert(node_field::SUSPICION_MIN, ms.to_le_bytes().to_vec());
         }
     }
 }

@@ -3,16 +3,11 @@
 //! This module defines which port of an instance they try, and what a service says about it. [`UnaskedContact`] limits every
 //! connection that Shoal makes to a server on its own initiative. The protocol is in `core::members::availability`.
 
-use super::{Extensions, NodeRecord, OnAgentFailure, PackedService, Port, ServiceRecord};
+use super::{
+    Extensions, NodeRecord, OnAgentFailure, PackedService, Port, ServiceRecord, node_field, service_field,
+};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-
-/// The extension field of a service that names its [`OnAgentFailure`].
-const SERVICE_FIELD: u16 = 3;
-/// The extension field of a service whose server has opened only a UDP socket.
-const UDP_FIELD: u16 = 8;
-/// The extension field of a node that names the [`OnAgentFailure`] of all its services.
-const NODE_FIELD: u16 = 2;
 
 /// Port checks cover no more ports of one host.
 const PORTS_MAX: usize = 512;
@@ -134,24 +129,24 @@ fn set_field(extensions: &mut Extensions, field: u16, value: OnAgentFailure) {
 impl ServiceRecord {
     /// What happens to the instance when its agent fails.
     pub fn on_agent_failure(&self) -> OnAgentFailure {
-        read_field(&self.extensions, SERVICE_FIELD)
+        read_field(&self.extensions, service_field::ON_AGENT_FAILURE)
     }
 
     /// Sets what happens to the instance when its agent fails.
     pub fn set_on_agent_failure(&mut self, value: OnAgentFailure) {
-        set_field(&mut self.extensions, SERVICE_FIELD, value);
+        set_field(&mut self.extensions, service_field::ON_AGENT_FAILURE, value);
     }
 }
 
 impl NodeRecord {
     /// What happens to the services of this node when its agent fails.
     pub fn on_agent_failure(&self) -> OnAgentFailure {
-        read_field(&self.extensions, NODE_FIELD)
+        read_field(&self.extensions, node_field::ON_AGENT_FAILURE)
     }
 
     /// Sets what happens to the services of this node when its agent fails.
     pub fn set_on_agent_failure(&mut self, value: OnAgentFailure) {
-        set_field(&mut self.extensions, NODE_FIELD, value);
+        set_field(&mut self.extensions, node_field::ON_AGENT_FAILURE, value);
     }
 }
 
@@ -160,7 +155,7 @@ impl PackedService {
     /// record can make the cluster connect to any other.
     pub fn port_to_check(&self, node: IpAddr) -> PortToCheck {
         let record = self.read();
-        if read_field(&record.extensions, SERVICE_FIELD) == OnAgentFailure::Critical {
+        if read_field(&record.extensions, service_field::ON_AGENT_FAILURE) == OnAgentFailure::Critical {
             return PortToCheck::Forbidden;
         }
         let is_there = record.address.is_empty()
@@ -194,12 +189,12 @@ impl ServiceRecord {
     }
 
     pub(crate) fn mark_as_udp(&mut self) {
-        self.extensions.insert(UDP_FIELD, Vec::new());
+        self.extensions.insert(service_field::UDP, Vec::new());
     }
 }
 
 fn excludes_tcp(id: &str, extensions: &Extensions) -> bool {
-    id.contains(":udp") || id.contains(":sctp") || extensions.contains_key(&UDP_FIELD)
+    id.contains(":udp") || id.contains(":sctp") || extensions.contains_key(&service_field::UDP)
 }
 
 #[cfg(test)]

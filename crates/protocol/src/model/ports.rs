@@ -2,10 +2,8 @@
 //!
 //! [`ServiceRecord::port`] holds the default port, for the clients that know only one. An extension field holds all named ports.
 
-use super::{Extensions, Port, ServiceRecord};
+use super::{Extensions, Port, ServiceRecord, service_field};
 
-/// The extension field of a service that holds its named ports.
-const PORTS_FIELD: u16 = 2;
 /// Maximum length of a port name in bytes: that of a DNS label.
 pub const PORT_NAME_BYTES_MAX: usize = 63;
 
@@ -22,7 +20,7 @@ pub struct NamedPort {
 
 /// Reads the named ports of a service, in the order of registration. Stops at the first damaged one.
 pub fn named_ports(extensions: &Extensions) -> Vec<NamedPort> {
-    let mut rest = extensions.get(&PORTS_FIELD).map_or(&[][..], Vec::as_slice);
+    let mut rest = extensions.get(&service_field::PORTS).map_or(&[][..], Vec::as_slice);
     let mut ports = Vec::new();
     while let [low, high, is_default, length, more @ ..] = rest {
         let Some((name, after)) = more.split_at_checked(usize::from(*length)) else { break };
@@ -45,9 +43,9 @@ impl ServiceRecord {
             bytes.extend(name);
         }
         if bytes.is_empty() {
-            self.extensions.remove(&PORTS_FIELD);
+            self.extensions.remove(&service_field::PORTS);
         } else {
-            self.extensions.insert(PORTS_FIELD, bytes);
+            self.extensions.insert(service_field::PORTS, bytes);
         }
     }
 }

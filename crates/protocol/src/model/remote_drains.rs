@@ -8,7 +8,7 @@
 
 use super::{
     CheckId, CheckKind, CheckRecord, CheckStatus, InstanceId, NODE_MAINTENANCE, NodeKey, NodeName,
-    PackedCheck, SERVICE_MAINTENANCE_PREFIX,
+    PackedCheck, SERVICE_MAINTENANCE_PREFIX, check_field,
 };
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
@@ -23,8 +23,6 @@ pub const KEPT_MAX: usize = 1_024;
 pub const TEXT_BYTES_MAX: usize = 256;
 /// The name of a check that follows from a remote drain.
 pub const CHECK_NAME: &str = "Remote drain";
-/// The extension field that marks such a check.
-const DERIVED_FIELD: u16 = 2;
 
 /// Replaces the author of a drain that a host has brought along. A real author has an `@`.
 const BROUGHT_BY: &str = "an operator before this host changed its keys";
@@ -195,7 +193,7 @@ impl DrainLedger {
             name: CHECK_NAME.to_owned(),
             notes,
             kind: CheckKind::Maintenance.as_str().to_owned(),
-            extensions: [(DERIVED_FIELD, Vec::new())].into(),
+            extensions: [(check_field::REMOTE_DRAIN, Vec::new())].into(),
             ..CheckRecord::new(id.clone(), instance.map(|(_, id)| id), CheckStatus::Critical)
         })
     }
@@ -220,7 +218,7 @@ pub fn maintenance_id(instance: Option<&InstanceId>) -> CheckId {
 
 /// Whether the check follows from a remote drain, and not from a command on its own host.
 pub fn is_derived(check: &PackedCheck) -> bool {
-    check.id_bytes().starts_with(b"_") && check.read().extensions.contains_key(&DERIVED_FIELD)
+    check.id_bytes().starts_with(b"_") && check.read().extensions.contains_key(&check_field::REMOTE_DRAIN)
 }
 
 #[cfg(test)]

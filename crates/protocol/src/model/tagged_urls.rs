@@ -3,11 +3,8 @@
 //! Agents hide an instance whose [`ServiceRecord::tagged_addresses`] hold anything but hosts. So the URLs are in an
 //! extension field.
 
-use super::{Extensions, Port, ServiceRecord, TaggedAddress, is_line};
+use super::{Extensions, Port, ServiceRecord, TaggedAddress, is_line, service_field};
 use std::collections::BTreeMap;
-
-/// The extension field of a service that holds its URLs.
-const URLS_FIELD: u16 = 5;
 
 /// Whether `text` has a scheme and only the characters of RFC 3986, which keeps it one word wherever it is written.
 pub fn is_url(text: &str) -> bool {
@@ -21,7 +18,7 @@ pub fn is_url(text: &str) -> bool {
 
 /// Reads the URLs of a service by tag. Skips invalid ones.
 pub fn tagged_urls(extensions: &Extensions) -> BTreeMap<String, TaggedAddress> {
-    let text = extensions.get(&URLS_FIELD).and_then(|bytes| std::str::from_utf8(bytes).ok());
+    let text = extensions.get(&service_field::URLS).and_then(|bytes| std::str::from_utf8(bytes).ok());
     let read = |line: &str| {
         let (url, rest) = line.split_once(' ')?;
         let (port, tag) = rest.split_once(' ')?;
@@ -41,9 +38,9 @@ impl ServiceRecord {
             !is_moved
         });
         if text.is_empty() {
-            self.extensions.remove(&URLS_FIELD);
+            self.extensions.remove(&service_field::URLS);
         } else {
-            self.extensions.insert(URLS_FIELD, text.into_bytes());
+            self.extensions.insert(service_field::URLS, text.into_bytes());
         }
     }
 }

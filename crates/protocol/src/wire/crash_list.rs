@@ -6,12 +6,10 @@
 //! A list that does not fit into a record loses its causes before its hashes. If that is not enough, it says that it has
 //! overflowed, and readers then count every deletion of the node as a crash.
 
-use crate::model::{CrashCause, EntryKey};
+use crate::model::{CrashCause, EntryKey, entry_kind};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The entry's kind. Its id is empty.
-pub const CRASH_LIST_KIND: u8 = 9;
 /// The size of a hash, of a cause, and of [`OVERFLOW`].
 pub(crate) const ELEMENT_BYTES: usize = 8;
 /// Begins an element that is no hash, but the cause of the crash before it.
@@ -33,7 +31,7 @@ impl CrashHash {
 
 /// The entry's key.
 pub fn key() -> EntryKey {
-    EntryKey::from_parts(CRASH_LIST_KIND, "")
+    EntryKey::from_parts(entry_kind::CRASH_LIST, "")
 }
 
 fn crashes(body: &[u8]) -> impl Iterator<Item = (CrashHash, CrashCause)> {

@@ -10,21 +10,20 @@
 
 use super::codec::{self, Malformed};
 use super::record;
-use crate::model::{Entry, EntryKey, Extensions, InstanceId, PackedService, ServiceRecord, TaggedAddress};
+use crate::model::{
+    Entry, EntryKey, Extensions, InstanceId, PackedService, ServiceRecord, TaggedAddress, entry_kind,
+    service_field,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Entry kind of parts.
-pub const PART_KIND: u8 = 3;
 /// Maximum number of parts of one service.
 pub(crate) const PARTS_MAX: usize = 7;
-/// The extension field of a service that identifies its parts: their hash, and how many there are.
-const PARTS_FIELD: u16 = 1;
 /// Length of the suffix that turns the service's id into that of a part: a colon, the hash and the part's
 /// number, in hex.
 const SUFFIX_BYTES: usize = 1 + 16 + 2;
-/// Maximum number of bytes that the lengths of three lists, and [`PARTS_FIELD`], add to a record or a part.
+/// Maximum number of bytes that the lengths of three lists, and [`service_field::PARTS`], add to a record or a part.
 const LISTS_BYTES: usize = 3 * 3 + 16;
 
 /// The content that does not fit into the record.
@@ -98,7 +97,8 @@ impl Split {
         let hash = xxhash_rust::xxh3::xxh3_64(&bodies.concat());
         (head.tags, head.tagged_addresses, head.meta) =
             (filler.first.tags, filler.first.tagged_addresses, filler.first.meta);
-        head.extensions.insert(PARTS_FIELD, codec::encode(&(hash.to_le_bytes(), bodies.len() as u8)));
+        head.extensions
+            .insert(service_field::PARTS, codec::encode(&(hash.to_le_bytes(), bodies.len() as u8)));
         let record = record::encode(&Entry::Service(head));
         let ids = part_ids(service.id.as_str(), hash, bodies.len() as u8);
         Ok(Self { record, parts: ids.zip(bodies).collect() })
@@ -139,16 +139,16 @@ fn part_ids(service: &str, hash: u64, count: u8) -> impl Iterator<Item = String>
 /// The keys of a service's parts, in their order. Most services have none.
 pub fn parts_of(service: &PackedService) -> Vec<EntryKey> {
     let declared =
-        service.extension(PARTS_FIELD).and_then(|bytes| codec::decode::<([u8; 8], u8)>(&bytes).ok());
+        service.extension(service_field::PARTS).and_then(|bytes| codec::decode::<([u8; 8], u8)>(&bytes).ok());
     let Some((hash, count)) = declared else { return Vec::new() };
     let count = count.min(PARTS_MAX as u8);
     let ids = part_ids(service.id(), u64::from_le_bytes(hash), count);
-    ids.map(|id| EntryKey::Unknown(PART_KIND, Arc::from(id))).collect()
+    ids.map(|id| EntryKey::Other(entry_kind::PART, Arc::from(id))).collect()
 }
 
 /// The service to which the part with this key belongs; `None` if it is not the key of a part.
 pub fn service_of(key: &EntryKey) -> Option<InstanceId> {
-    let EntryKey::Unknown(PART_KIND, id) = key else { return None };
+    let EntryKey::Other(entry_kind::PART, id) = key else { return None };
     let (service, suffix) = id.split_at_checked(id.len().checked_sub(SUFFIX_BYTES)?)?;
     suffix.starts_with(':').then(|| InstanceId::new(service).ok())?
 }
@@ -159,7 +159,7 @@ pub fn join<'a>(
     parts: impl Iterator<Item = &'a [u8]>,
 ) -> Result<ServiceRecord, Malformed> {
     let mut whole = service.unpack();
-    whole.extensions.remove(&PARTS_FIELD);
+    whole.extensions.remove(&service_field::PARTS);
     for part in parts {
         let body: PartBody = codec::decode(part)?;
         whole.tags.extend(body.tags);
@@ -250,8 +250,8 @@ mod tests {
     #[test]
     fn other_entries_are_not_taken_for_parts() {
         for id in ["", "web", ":0123456789abcdef00", "web.0123456789abcdef00"] {
-            assert_eq!(service_of(&EntryKey::Unknown(PART_KIND, Arc::from(id))), None, "{id}");
+            assert_eq!(service_of(&EntryKey::Other(entry_kind::PART, Arc::from(id))), None, "{id}");
         }
-        assert_eq!(service_of(&EntryKey::Unknown(4, Arc::from("web:0123456789abcdef00"))), None);
+        assert_eq!(service_of(&EntryKey::Other(4, Arc::from("web:0123456789abcdef00"))), None);
     }
 }

@@ -9,15 +9,13 @@ use super::codec::{self, Malformed};
 use super::record;
 use crate::model::{
     CheckStatus, ClusterPart, Entry, EntryKey, InstanceId, NodeKey, NodeRecord, PackedService, ServiceName,
-    ServiceRecord,
+    ServiceRecord, entry_kind,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Entry kind of everything in this module.
-pub(crate) const LINKED_KIND: u8 = 6;
 /// Separates the parts of an id. No name contains a control character.
 const SEPARATOR: char = '\n';
 /// Maximum length of an entry's id, in bytes.
@@ -78,12 +76,12 @@ impl LinkedKey {
     /// The key of the entry in its owner's table. `None` if the names together are too long.
     pub fn to_entry(&self) -> Option<EntryKey> {
         let id = self.id();
-        (id.len() <= ID_BYTES_MAX).then(|| EntryKey::Unknown(LINKED_KIND, Arc::from(id)))
+        (id.len() <= ID_BYTES_MAX).then(|| EntryKey::Other(entry_kind::LINKED, Arc::from(id)))
     }
 
     /// What an entry is about; `None` if it is of another kind, or of one that this version does not know.
     pub fn of(entry: &EntryKey) -> Option<Self> {
-        let EntryKey::Unknown(LINKED_KIND, id) = entry else { return None };
+        let EntryKey::Other(entry_kind::LINKED, id) = entry else { return None };
         let parts: Vec<&str> = id.split(SEPARATOR).collect();
         let hex = |text: &str| (text.len() == 16).then(|| u64::from_str_radix(text, 16).ok())?;
         let key = match parts.as_slice() {
@@ -325,7 +323,7 @@ mod tests {
             assert_eq!(LinkedKey::of(&entry), Some(key));
         }
         for id in ["", "x", "l", "l\n", "s\neu", "i\neu\nweb\nabc", "n\neu\n+00000000000000f", "l\neu\n"] {
-            assert_eq!(LinkedKey::of(&EntryKey::Unknown(LINKED_KIND, Arc::from(id))), None, "{id:?}");
+            assert_eq!(LinkedKey::of(&EntryKey::Other(entry_kind::LINKED, Arc::from(id))), None, "{id:?}");
         }
         assert_eq!(LinkedKey::Silence(eu).id(), "q\neu");
         let long = LinkedKey::Service("c".repeat(128).into(), "s".repeat(400).into());

@@ -172,7 +172,7 @@ pub struct Record {
 pub struct Item {
     /// Version of the write.
     pub version: Version,
-    /// Kind of the entry, see [`super::record::key_parts`].
+    /// Kind of the entry, see [`crate::model::entry_kind`].
     pub kind: u8,
     /// Id of the entry.
     pub id: String,

@@ -4,20 +4,14 @@
 //! repaired like every entry, and agents that do not know the kind relay it.
 
 use super::frame::Epoch;
-use crate::model::{EntryKey, Generation, Incarnation, NodeKey, Port, Version};
+use crate::model::{EntryKey, Generation, Incarnation, NodeKey, Port, Version, entry_kind};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Entry kind of reports. The id of the entry is the key of the node in hex.
-pub(crate) const PORT_REPORT_KIND: u8 = 4;
-
-/// Entry kind with which a node says that its healthy server at a port ignores EOF.
-const HANDSHAKE_PORT_KIND: u8 = 10;
-
 /// The key of the entry that asks for checks of the handshake alone at one of its owner's ports.
 pub fn handshake_key(port: Port) -> EntryKey {
-    EntryKey::from_parts(HANDSHAKE_PORT_KIND, &port.to_string())
+    EntryKey::from_parts(entry_kind::HANDSHAKE_PORT, &port.to_string())
 }
 
 /// The body of a report.
@@ -79,12 +73,12 @@ impl ServerFindings {
 
 /// The key of the report about a node.
 pub(crate) fn report_key(subject: NodeKey) -> EntryKey {
-    EntryKey::Unknown(PORT_REPORT_KIND, Arc::from(format!("{:016x}", subject.0)))
+    EntryKey::Other(entry_kind::PORT_REPORT, Arc::from(format!("{:016x}", subject.0)))
 }
 
 /// The node that a report is about; `None` if this is not the key of a report.
 pub(crate) fn subject_of(key: &EntryKey) -> Option<NodeKey> {
-    let EntryKey::Unknown(PORT_REPORT_KIND, id) = key else { return None };
+    let EntryKey::Other(entry_kind::PORT_REPORT, id) = key else { return None };
     let subject = NodeKey(u64::from_str_radix(id, 16).ok()?);
     (report_key(subject) == *key).then_some(subject)
 }
@@ -125,7 +119,7 @@ mod tests {
         let subject = NodeKey(0xabc);
         assert_eq!(subject_of(&report_key(subject)), Some(subject));
         for id in ["abc", "+000000000000abc", "000000000000ABC0", ""] {
-            assert_eq!(subject_of(&EntryKey::Unknown(PORT_REPORT_KIND, id.into())), None, "{id}");
+            assert_eq!(subject_of(&EntryKey::Other(entry_kind::PORT_REPORT, id.into())), None, "{id}");
         }
         assert_eq!(subject_of(&EntryKey::Node), None);
     }

@@ -1,21 +1,18 @@
 //! Prepared queries as entries in the table of the node that defines them.
 
 use super::codec::{self, Malformed};
-use crate::model::{EntryKey, PreparedQuery};
+use crate::model::{EntryKey, PreparedQuery, entry_kind};
 use std::sync::Arc;
-
-/// Entry kind of prepared queries. The id of the entry is the name in lower case.
-pub(crate) const QUERY_KIND: u8 = 7;
 
 /// The key of the entry that holds the query with this name.
 pub fn entry_key(name: &str) -> EntryKey {
-    EntryKey::Unknown(QUERY_KIND, Arc::from(name.to_lowercase()))
+    EntryKey::Other(entry_kind::QUERY, Arc::from(name.to_lowercase()))
 }
 
 /// The lower-case name of the query in this entry; `None` if it holds none.
 pub fn name_of(entry: &EntryKey) -> Option<&Arc<str>> {
     match entry {
-        EntryKey::Unknown(QUERY_KIND, name) if !name.is_empty() => Some(name),
+        EntryKey::Other(entry_kind::QUERY, name) if !name.is_empty() => Some(name),
         _ => None,
     }
 }

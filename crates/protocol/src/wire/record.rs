@@ -8,6 +8,7 @@ use super::codec::{self, Malformed};
 use crate::model::{
     CheckRecord, CheckStatus, Entry, EntryKey, Extensions, InstanceId, NodeId, NodeKey, NodeName, NodeRecord,
     PackedCheck, PackedEntry, PackedService, Port, ServiceName, ServiceRecord, TaggedAddress, Weights,
+    entry_kind,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -130,33 +131,25 @@ fn check_bytes(check: &PackedCheck) -> Vec<u8> {
     })
 }
 
-/// The kind of entries that are instances.
-pub(crate) const SERVICE_KIND: u8 = 1;
-/// The kind of a check.
-pub(crate) const CHECK_KIND: u8 = 2;
-
-/// The highest kind whose entries this version can read on their own.
-const LAST_KIND: u8 = 2;
-
 /// Whether an entry is neither a node's record nor a service nor a check.
 pub fn is_other(entry: &PackedEntry) -> bool {
-    entry.kind() > LAST_KIND
+    entry.kind() > entry_kind::CHECK
 }
 
 /// The kind byte and the id that stand for `key` on the wire.
 pub fn key_parts(key: &EntryKey) -> (u8, &str) {
     match key {
-        EntryKey::Node => (0, ""),
-        EntryKey::Service(id) => (SERVICE_KIND, id.as_str()),
-        EntryKey::Check(id) => (CHECK_KIND, id.as_str()),
-        EntryKey::Unknown(kind, id) => (*kind, id),
+        EntryKey::Node => (entry_kind::NODE, ""),
+        EntryKey::Service(id) => (entry_kind::SERVICE, id.as_str()),
+        EntryKey::Check(id) => (entry_kind::CHECK, id.as_str()),
+        EntryKey::Other(kind, id) => (*kind, id),
     }
 }
 
 /// Maximum length of an entry's id, for all kinds, in bytes.
 const ID_BYTES_MAX: usize = 512;
 
-/// The key that `kind` and `id` stand for. A key that this version does not know is kept as unknown.
+/// The key that `kind` and `id` stand for. See [`EntryKey::from_parts`].
 pub fn key_from_parts(kind: u8, id: &str) -> Result<EntryKey, Malformed> {
     if id.len() > ID_BYTES_MAX {
         return Err(Malformed);
@@ -202,8 +195,8 @@ pub fn encode(entry: &Entry) -> Vec<u8> {
     }
 }
 
-/// Decodes `body` as the entry with this key. Fails for unknown kinds as well, because there is nothing to
-/// show.
+/// Decodes `body` as the entry with this key. Fails for [`EntryKey::Other`] as well, which has no
+/// [`Entry`].
 pub fn decode(key: &EntryKey, body: &[u8]) -> Result<Entry, Malformed> {
     match key {
         EntryKey::Node => {
@@ -255,18 +248,18 @@ pub fn decode(key: &EntryKey, body: &[u8]) -> Result<Entry, Malformed> {
                 extensions: b.extensions,
             }))
         }
-        EntryKey::Unknown(..) => Err(Malformed),
+        EntryKey::Other(..) => Err(Malformed),
     }
 }
 
-/// Packs an entry for the catalog. Fails where [`decode`] fails, except for unknown kinds, whose bodies are
-/// kept undecoded.
+/// Packs an entry for the catalog. Fails where [`decode`] fails, except for [`EntryKey::Other`], whose body
+/// is kept undecoded.
 ///
 /// There are many instances and checks, so they are kept in decoded form, without the original bytes. But if
 /// encoding them again would result in other bytes, the original ones are kept, because they must be relayed
 /// unchanged.
 pub fn pack(key: &EntryKey, body: &[u8]) -> Result<PackedEntry, Malformed> {
-    if let EntryKey::Unknown(kind, id) = key {
+    if let EntryKey::Other(kind, id) = key {
         return Ok(PackedEntry::raw(*kind, id, body));
     }
     Ok(pack_decoded(key, &decode(key, body)?, body))
@@ -293,7 +286,7 @@ fn pack_decoded(key: &EntryKey, entry: &Entry, body: &[u8]) -> PackedEntry {
 /// it, so it is relayed unchanged.
 pub(crate) fn pack_or_hide(owner: NodeKey, key: &EntryKey, body: &[u8]) -> PackedEntry {
     let (kind, id) = key_parts(key);
-    if kind > LAST_KIND {
+    if kind > entry_kind::CHECK {
         return PackedEntry::raw(kind, id, body);
     }
     match decode(key, body) {
@@ -312,7 +305,7 @@ fn is_shown(owner: NodeKey, entry: &Entry) -> bool {
     }
 }
 
-/// Unpacks an entry. Fails for deletions and unknown kinds.
+/// Unpacks an entry. Fails for deletions and for [`EntryKey::Other`].
 pub fn unpack(entry: &PackedEntry) -> Result<Entry, Malformed> {
     if let Some(service) = entry.as_service() {
         return Ok(Entry::Service(service.unpack()));
@@ -325,7 +318,7 @@ pub fn unpack(entry: &PackedEntry) -> Result<Entry, Malformed> {
 
 /// Unpacks a node record; `None` if the entry is something else.
 pub fn unpack_node(entry: &PackedEntry) -> Option<NodeRecord> {
-    if entry.kind() != key_parts(&EntryKey::Node).0 {
+    if entry.kind() != entry_kind::NODE {
         return None;
     }
     match decode(&EntryKey::Node, entry.raw_body()?) {

@@ -1,19 +1,16 @@
 //! A remote drain, or its end, as an entry in the table of any member that carries it.
 
 use super::codec;
-use crate::model::EntryKey;
 use crate::model::remote_drains::{DrainId, DrainState, TEXT_BYTES_MAX};
-
-/// The entry's kind. Its id is the drain's, in 16 lower-case hex digits.
-pub const REMOTE_DRAIN_KIND: u8 = 11;
+use crate::model::{EntryKey, entry_kind};
 
 /// The entry's key.
 pub fn key(id: DrainId) -> EntryKey {
-    EntryKey::from_parts(REMOTE_DRAIN_KIND, &format!("{id:016x}"))
+    EntryKey::from_parts(entry_kind::REMOTE_DRAIN, &format!("{id:016x}"))
 }
 
 pub(crate) fn id_of(entry: &EntryKey) -> Option<DrainId> {
-    let EntryKey::Unknown(REMOTE_DRAIN_KIND, id) = entry else { return None };
+    let EntryKey::Other(entry_kind::REMOTE_DRAIN, id) = entry else { return None };
     DrainId::from_str_radix(id, 16).ok()
 }
 

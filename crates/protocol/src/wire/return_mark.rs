@@ -6,16 +6,13 @@
 
 use super::codec;
 use super::frame::Epoch;
-use crate::model::{EntryKey, Incarnation};
-
-/// The entry's kind. Its id is empty.
-pub const RETURN_MARK_KIND: u8 = 8;
+use crate::model::{EntryKey, Incarnation, entry_kind};
 
 /// The epoch and incarnation that the node has begun.
 pub(crate) type ReturnMark = (Epoch, Incarnation);
 
 pub(crate) fn key() -> EntryKey {
-    EntryKey::from_parts(RETURN_MARK_KIND, "")
+    EntryKey::from_parts(entry_kind::RETURN_MARK, "")
 }
 
 pub(crate) fn encode(mark: ReturnMark) -> Vec<u8> {

@@ -5,12 +5,11 @@
 
 use super::{codec, record};
 use crate::model::protection::{ServiceKey, ServicePublicKey};
-use crate::model::{Entry, NodeKey, PackedService, ServiceRecord};
+use crate::model::{Entry, NodeKey, PackedService, ServiceRecord, service_field};
 use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
-const SIGNATURE_FIELD: u16 = 6;
 /// The field's length with an IPv6 address.
 const FIELD_BYTES_MAX: usize = 6 + 17 + 65;
 const LABEL: &str = "shoal instance 1";
@@ -27,7 +26,7 @@ pub struct InstanceSignature {
 impl InstanceSignature {
     /// `None` if the record has none.
     pub fn of(service: &PackedService) -> Option<Self> {
-        codec::decode(&service.extension(SIGNATURE_FIELD)?).ok()
+        codec::decode(&service.extension(service_field::SIGNATURE)?).ok()
     }
 
     /// Whether it claims to be from this key.
@@ -57,7 +56,7 @@ impl PackedService {
 }
 
 fn message(mut service: ServiceRecord, owner: NodeKey, ip: IpAddr) -> Vec<u8> {
-    service.extensions.remove(&SIGNATURE_FIELD);
+    service.extensions.remove(&service_field::SIGNATURE);
     let mut message = codec::encode(&(LABEL, owner, ip, &service.id));
     message.extend(record::encode(&Entry::Service(service)));
     message
@@ -77,7 +76,7 @@ pub(crate) fn padded(service: &ServiceRecord) -> ServiceRecord {
 
 fn with_field(service: &ServiceRecord, field: Vec<u8>) -> ServiceRecord {
     let mut service = service.clone();
-    service.extensions.insert(SIGNATURE_FIELD, field);
+    service.extensions.insert(service_field::SIGNATURE, field);
     service
 }
 
@@ -102,7 +101,7 @@ mod tests {
             InstanceSignature::of(&packed)
                 .is_some_and(|claim| claim.names(&key) && claim.is_valid(&packed, owner, &key))
         };
-        assert_eq!(signed.extensions[&SIGNATURE_FIELD].len(), FIELD_BYTES_MAX);
+        assert_eq!(signed.extensions[&service_field::SIGNATURE].len(), FIELD_BYTES_MAX);
         assert!(is_valid(&signed, NodeKey(1)) && !is_valid(&signed, NodeKey(2)));
 
         let body = record::encode(&Entry::Service(signed.clone()));

@@ -452,7 +452,7 @@ fn an_entry_of_an_unknown_kind_keeps_its_key() {
     // An id that is invalid for its kind is kept as well.
     for (kind, id) in [(0, "x"), (1, ""), (1, "a\nb"), (2, "")] {
         let key = record::key_from_parts(kind, id).expect("carried");
-        assert_eq!((record::key_parts(&key), matches!(key, EntryKey::Unknown(..))), ((kind, id), true));
+        assert_eq!((record::key_parts(&key), matches!(key, EntryKey::Other(..))), ((kind, id), true));
     }
     assert!(record::key_from_parts(9, &"x".repeat(513)).is_err());
 }

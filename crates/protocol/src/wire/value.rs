@@ -4,20 +4,17 @@
 //! key, and the body is exactly the bytes that the program gave. So a value can be as large as any entry, and
 //! agents that do not know the kind relay it.
 
-use crate::model::{EntryKey, ValueKey};
+use crate::model::{EntryKey, ValueKey, entry_kind};
 use std::sync::Arc;
-
-/// Entry kind of values.
-pub(crate) const VALUE_KIND: u8 = 5;
 
 /// The key of the entry that holds the value with this key.
 pub fn entry_key(key: &ValueKey) -> EntryKey {
-    EntryKey::Unknown(VALUE_KIND, Arc::from(key.as_str()))
+    EntryKey::Other(entry_kind::VALUE, Arc::from(key.as_str()))
 }
 
 /// The key of the value in this entry; `None` if it is not the entry of a value.
 pub fn key_of(entry: &EntryKey) -> Option<ValueKey> {
-    let EntryKey::Unknown(VALUE_KIND, id) = entry else { return None };
+    let EntryKey::Other(entry_kind::VALUE, id) = entry else { return None };
     ValueKey::new(id).ok()
 }
 
@@ -30,9 +27,9 @@ mod tests {
         let key = ValueKey::new("shard/7").expect("valid");
         assert_eq!(key_of(&entry_key(&key)), Some(key));
         for id in ["", "a\nb", &"x".repeat(257)] {
-            assert_eq!(key_of(&EntryKey::Unknown(VALUE_KIND, Arc::from(id))), None, "{id:?}");
+            assert_eq!(key_of(&EntryKey::Other(entry_kind::VALUE, Arc::from(id))), None, "{id:?}");
         }
-        assert_eq!(key_of(&EntryKey::Unknown(4, Arc::from("shard/7"))), None);
+        assert_eq!(key_of(&EntryKey::Other(4, Arc::from("shard/7"))), None);
         assert_eq!(key_of(&EntryKey::Node), None);
     }
 }

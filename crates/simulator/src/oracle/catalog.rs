@@ -7,8 +7,7 @@
 
 use super::grid::{ExpectedRow, ObserverGrid};
 use super::{NodeState, OwnerIx};
-use crate::model::{EntryKey, Generation, Instant, Version};
-use shoal_protocol::wire::return_mark::RETURN_MARK_KIND;
+use crate::model::{EntryKey, Generation, Instant, Version, entry_kind};
 use std::collections::BTreeMap;
 
 /// A write or a deletion of an entry by its owner.
@@ -403,7 +402,7 @@ impl CatalogOracle {
 
 /// Whether the writes of an entry count as changes of the catalog. A return mark is news about a member.
 pub(super) const fn is_measured(key: &EntryKey) -> bool {
-    !matches!(key, EntryKey::Unknown(RETURN_MARK_KIND, _))
+    !matches!(key, EntryKey::Other(entry_kind::RETURN_MARK, _))
 }
 
 /// Those of `ops` that follow the view `cell`, and would have changed it for readers.

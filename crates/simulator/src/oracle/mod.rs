@@ -433,7 +433,7 @@ impl Oracle {
                 let shown = find(entries, key);
                 let as_reported = shown.is_some_and(|(g, v, c)| {
                     (g, v) >= (generation, version)
-                        && (!matches!(key, EntryKey::Unknown(..)) || (g, v) == (generation, version))
+                        && (!matches!(key, EntryKey::Other(..)) || (g, v) == (generation, version))
                         && c == content
                         && (owner.forced || self.catalog.was_written(OwnerIx(number), key, (g, v), c))
                 });

@@ -12,13 +12,12 @@ use crate::core::{Agent, ServiceState};
 use crate::model::remote_drains::{DrainLedger, is_derived};
 use crate::model::{
     CheckId, CheckStatus, EntryKey, InstanceId, Instant, LocalCheck, LocalChecks, NodeKey, PackedCheck,
-    UserEvent, shorten_output, without_passwords,
+    UserEvent, entry_kind, shorten_output, without_passwords,
 };
 use crate::view::{
     AgentStatus, LastResorts, LinkedCluster, Observation, ObservationScope, ReplacedRecord, Value,
     ViewBuilder,
 };
-use crate::wire::remote_drain::REMOTE_DRAIN_KIND;
 use crate::wire::{crash_list, dismissals, large, query, record, value};
 use imbl::ordmap::DiffItem;
 use std::collections::{BTreeMap, BTreeSet};
@@ -120,12 +119,12 @@ impl Mirror {
             }
             EntryKey::Service(id) => return self.service(agent, owner, id),
             EntryKey::Check(id) => self.check(agent, owner, id),
-            EntryKey::Unknown(REMOTE_DRAIN_KIND, _) => self.follow_drains(agent),
-            EntryKey::Unknown(crash_list::CRASH_LIST_KIND, _) => {
+            EntryKey::Other(entry_kind::REMOTE_DRAIN, _) => self.follow_drains(agent),
+            EntryKey::Other(entry_kind::CRASH_LIST, _) => {
                 let list = found.and_then(|(_, _, entry)| entry.raw_body()).unwrap_or_default();
                 self.builder.note_late_crashes(owner, &crash_list::causes(list));
             }
-            EntryKey::Unknown(..) => {
+            EntryKey::Other(..) => {
                 if let Some(id) = large::service_of(key) {
                     return self.service(agent, owner, &id);
                 }

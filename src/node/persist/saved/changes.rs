@@ -68,7 +68,7 @@ impl StateDelta {
                         changed.checks.put((**check).clone());
                     }
                 }
-                EntryKey::Node | EntryKey::Unknown(..) => {}
+                EntryKey::Node | EntryKey::Other(..) => {}
             }
         }
         for item in old.checks.suspended().diff(new.checks.suspended()) {

@@ -108,7 +108,7 @@ fn rows(view: &View, is_wanted: &dyn Fn(&ProtectedEntry) -> bool) -> Vec<Protect
                 }
             }
             // Other hosts' definitions do not matter if this host has its own.
-            (EntryKey::Unknown(_, name), None)
+            (EntryKey::Other(_, name), None)
                 if entry.fault.is_some() && view.own_verdict(key.clone()).is_none() =>
             {
                 ProtectedRow { service: name.to_string(), ..ProtectedRow::default() }

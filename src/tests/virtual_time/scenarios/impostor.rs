@@ -6,7 +6,7 @@
 use super::*;
 use crate::model::{
     Entry, EntryKey, Generation, InstanceId, NodeId, NodeName, NodeRecord, PreparedQuery, ServiceName,
-    ServiceRecord, TaggedAddress, Version,
+    ServiceRecord, TaggedAddress, Version, entry_kind,
 };
 use crate::serve::api::access::Caller;
 use crate::sim::{Impairment, Links};
@@ -16,7 +16,7 @@ use crate::virtual_time::process::SimulatedProcess;
 use crate::virtual_time::requests::{Addresses, ask_dns, command, request_on};
 use crate::virtual_time::timeline::tell;
 use crate::wire::frame::{Body, Frame, Head, Item, Record};
-use crate::wire::large::{PART_KIND, Split};
+use crate::wire::large::Split;
 use crate::wire::linked::{self, LinkState, LinkedInstance, LinkedKey, LinkedNode, LinkedService};
 use crate::wire::{ClusterHash, DatagramBuilder, query, record, signature};
 use domain::base::Rtype;
@@ -111,7 +111,8 @@ fn entries_of(forgery: Forgery) -> Vec<ForgedEntry> {
         Forgery::MovedNode => vec![moved],
         Forgery::MovedWhileIncomplete => vec![head, moved],
         Forgery::AddressInPart => {
-            let part = |(id, body): (String, _)| (PROVIDER, EntryKey::from_parts(PART_KIND, &id), Some(body));
+            let part =
+                |(id, body): (String, _)| (PROVIDER, EntryKey::from_parts(entry_kind::PART, &id), Some(body));
             parts.into_iter().map(part).chain([head]).collect()
         }
         Forgery::DottedName => vec![entry(THIEF, instance("primary.vault"))],
@@ -178,7 +179,7 @@ impl Impostor {
             EntryKey::Node => (0, ""),
             EntryKey::Service(id) => (1, id.as_str()),
             EntryKey::Check(id) => (2, id.as_str()),
-            EntryKey::Unknown(kind, id) => (*kind, &**id),
+            EntryKey::Other(kind, id) => (*kind, &**id),
         };
         let last = self.versions.entry((*owner, generation)).or_default();
         *last += 1;

@@ -20,7 +20,7 @@ pub(super) fn take(state: &mut LocalState, files: &FileDefinitions, now: Instant
             // The check may have been removed already, with its service.
             EntryKey::Check(id) => drop(remove_check(&mut after, id)),
             EntryKey::Service(id) => drop(deregister_service(&mut after, id)),
-            EntryKey::Node | EntryKey::Unknown(..) => {}
+            EntryKey::Node | EntryKey::Other(..) => {}
         }
     }
     // A healthy instance stays in answers until its new check has a result, unless it moves.

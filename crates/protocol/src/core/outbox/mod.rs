@@ -8,10 +8,9 @@ use crate::core::event::Event;
 use crate::core::signal::Signal;
 use crate::core::stats::Stats;
 use crate::core::{Config, Identity};
-use crate::model::EntryKey;
+use crate::model::{EntryKey, entry_kind};
 use crate::wire::ClusterHash;
 use crate::wire::Frame;
-use crate::wire::port_report::PORT_REPORT_KIND;
 use crate::wire::remote_drain;
 use datagrams::Datagrams;
 use std::collections::VecDeque;
@@ -53,7 +52,7 @@ impl Outbox {
         {
             self.signal(Signal::NodeChanged(*key));
         }
-        if let Event::EntryChanged(by, entry @ EntryKey::Unknown(PORT_REPORT_KIND, _)) = &event {
+        if let Event::EntryChanged(by, entry @ EntryKey::Other(entry_kind::PORT_REPORT, _)) = &event {
             self.signal(Signal::PortReportChanged { by: *by, entry: entry.clone() });
         }
         if let Event::EntryChanged(owner, entry) = &event

@@ -9,7 +9,7 @@ use crate::core::replica::catalog::Catalog;
 use crate::model::remote_drains::{DrainLedger, maintenance_id};
 use crate::model::{
     CheckId, CheckRecord, CheckStatus, Entry, EntryKey, Extensions, InstanceId, LocalCheck, ServiceRecord,
-    shareable_output, shorten_output, without_passwords,
+    entry_kind, shareable_output, shorten_output, without_passwords,
 };
 use crate::wire::large::{self, Split};
 use crate::wire::{record, signature};
@@ -41,7 +41,7 @@ impl LocalRegistry {
             }
         }
         for (id, body) in parts {
-            table.write(EntryKey::from_parts(large::PART_KIND, &id), Some(Bytes::from(body)), cx);
+            table.write(EntryKey::from_parts(entry_kind::PART, &id), Some(Bytes::from(body)), cx);
         }
     }
 
@@ -53,7 +53,7 @@ impl LocalRegistry {
                 let service = state.services.get(id).filter(|_| !state.checks.suspended().contains(id));
                 service.map(|service| signed_entries(service, cx))
             }
-            EntryKey::Node | EntryKey::Check(_) | EntryKey::Unknown(..) => None,
+            EntryKey::Node | EntryKey::Check(_) | EntryKey::Other(..) => None,
         };
         let (body, parts) = match entries {
             Some(Split { record, parts }) => (Some(Bytes::from(record)), parts),
@@ -65,7 +65,7 @@ impl LocalRegistry {
         }
         let old_parts = known.and_then(record::unpack_service).map_or_else(Vec::new, |s| large::parts_of(&s));
         let parts: Vec<(EntryKey, Vec<u8>)> =
-            parts.into_iter().map(|(id, body)| (EntryKey::from_parts(large::PART_KIND, &id), body)).collect();
+            parts.into_iter().map(|(id, body)| (EntryKey::from_parts(entry_kind::PART, &id), body)).collect();
         let (gone, kept): (Vec<EntryKey>, Vec<EntryKey>) =
             old_parts.into_iter().partition(|old| parts.iter().all(|(new, _)| new != old));
         // New parts are written first and old ones deleted last, so that a reader of any prefix of these

@@ -242,7 +242,7 @@ impl Registrations {
             EntryKey::Check(id) if self.state.checks.get(id).is_some_and(|check| !improves(check)) => 0,
             EntryKey::Check(id) if self.listener_check(id).is_some() => 0,
             EntryKey::Check(_) => 2,
-            EntryKey::Node | EntryKey::Service(_) | EntryKey::Unknown(..) => 1,
+            EntryKey::Node | EntryKey::Service(_) | EntryKey::Other(..) => 1,
         });
         changes
     }

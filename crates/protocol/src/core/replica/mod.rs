@@ -53,10 +53,10 @@ use crate::core::outbox::packing::Packing;
 use crate::core::saved::RestoredCatalog;
 use crate::core::signal::Signal;
 use crate::core::stats::Stats;
-use crate::model::{EntryKey, Generation, Instant, NodeKey};
+use crate::model::{EntryKey, Generation, Instant, NodeKey, entry_kind};
 use crate::wire::Frame;
 use crate::wire::frame::{Digest, Epoch, Head, Item, Liveness, Record};
-use crate::wire::return_mark::{self, RETURN_MARK_KIND, ReturnMark};
+use crate::wire::return_mark::{self, ReturnMark};
 use answer::{AnswerBudget, RepairTables};
 use catalog::{Catalog, MergeOutcome, MergeRefusal, Owner};
 use digest::{DigestTree, row_digest};
@@ -231,7 +231,7 @@ impl Replica {
             cx.out.stats.propagation.add(age);
         }
         // No rumour will bring what the owner wrote while it was away.
-        let has_returned = outcome.news && record.item.kind == RETURN_MARK_KIND;
+        let has_returned = outcome.news && record.item.kind == entry_kind::RETURN_MARK;
         let source = pull_source(path.from, members.peers(), cx);
         let timing = if has_returned { PullTiming::Immediate } else { PullTiming::Delayed };
         self.note_progress(head.owner, source, &outcome, timing, cx);

@@ -4,9 +4,8 @@
 //! page and which bodies it waits for. Counting any other would end it early, and missing entries would pass for deleted.
 
 use crate::core::replica::catalog::Pulled;
-use crate::model::{Generation, NodeKey, Version};
+use crate::model::{Generation, NodeKey, Version, entry_kind};
 use crate::wire::frame::{Body, Item, Page, Want};
-use crate::wire::value::VALUE_KIND;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -109,7 +108,7 @@ impl Pull {
 
     /// Whether everything has arrived that the health of an instance can depend on.
     pub(super) fn lacks_only_values(&self) -> bool {
-        self.ended && self.fetching.values().all(|kind| *kind == VALUE_KIND)
+        self.ended && self.fetching.values().all(|kind| *kind == entry_kind::VALUE)
     }
 
     /// What all pages have listed.
@@ -198,8 +197,8 @@ mod tests {
         }
 
         fn write(&mut self) {
-            let key = EntryKey::Unknown(
-                [99, VALUE_KIND][self.rng.random_range(0..2)],
+            let key = EntryKey::Other(
+                [99, entry_kind::VALUE][self.rng.random_range(0..2)],
                 format!("key{}", self.rng.random_range(0..6)).into(),
             );
             let body = Bytes::from(vec![self.rng.random(); [40, 250, 400][self.rng.random_range(0..3)]]);

@@ -3,8 +3,7 @@
 //! Each fact is a *note*: the deletion of a port report whose ID no real report has. A new kind of record would be plainer, but a
 //! reader discards a file with an unknown record, so a rollback would lose the saved catalog.
 
-use crate::model::{PackedEntry, PortTrouble, PortTroubles};
-use crate::wire::port_report::PORT_REPORT_KIND;
+use crate::model::{PackedEntry, PortTrouble, PortTroubles, entry_kind};
 
 const REACHED: &str = "reached";
 /// Closed ports follow from the member's table.
@@ -26,7 +25,7 @@ impl SavedPorts {
             let ports = self.troubles.iter().filter(|(_, trouble)| **trouble == wanted);
             ids.extend(ports.map(|(port, _)| format!("{prefix}{port}")));
         }
-        ids.iter().map(|id| PackedEntry::deleted(PORT_REPORT_KIND, id)).collect()
+        ids.iter().map(|id| PackedEntry::deleted(entry_kind::PORT_REPORT, id)).collect()
     }
 
     /// Applies the note with this ID. Unknown IDs are ignored.

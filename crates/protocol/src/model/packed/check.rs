@@ -1,7 +1,6 @@
 use super::text::PackedWriter;
-use super::{Form, KIND_CHECK, PackedEntry, header, read_extensions, write_extensions};
-use crate::model::check::REMOVAL_DELAY_FIELD;
-use crate::model::{CheckId, CheckRecord, CheckStatus, Extensions, InstanceId};
+use super::{Form, PackedEntry, header, read_extensions, write_extensions};
+use crate::model::{CheckId, CheckRecord, CheckStatus, Extensions, InstanceId, check_field, entry_kind};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +59,7 @@ impl PackedCheck {
     pub fn new(record: &CheckRecord) -> Self {
         let r = record;
         let id = r.id.as_str();
-        let mut out = PackedWriter::after(id, header(Form::Check, KIND_CHECK, id));
+        let mut out = PackedWriter::after(id, header(Form::Check, entry_kind::CHECK, id));
         let extended = !r.extensions.is_empty();
         out.number(
             status_bits(r.status)
@@ -120,7 +119,7 @@ impl PackedCheck {
 
     /// See [`CheckRecord::set_removal_delay`].
     pub fn removal_delay(&self) -> Option<Duration> {
-        let seconds = self.read().extensions.remove(&REMOVAL_DELAY_FIELD)?.try_into().ok()?;
+        let seconds = self.read().extensions.remove(&check_field::REMOVAL_DELAY)?.try_into().ok()?;
         Some(Duration::from_secs(u32::from_le_bytes(seconds).into()))
     }
 

@@ -18,9 +18,6 @@ use std::fmt;
 use std::sync::Arc;
 use text::{PackedReader, PackedWriter};
 
-const KIND_SERVICE: u8 = 1;
-const KIND_CHECK: u8 = 2;
-
 /// The format of the bytes after the id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
@@ -60,8 +57,7 @@ impl PackedEntry {
         Self(Arc::from(out))
     }
 
-    /// The number of the entry's kind: 0 for a node, 1 for a service, 2 for a check. This version does not
-    /// know higher numbers.
+    /// The number of the entry's kind: see [`super::entry_kind`].
     pub fn kind(&self) -> u8 {
         self.0[1]
     }

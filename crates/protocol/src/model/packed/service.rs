@@ -1,8 +1,8 @@
 use super::text::{PackedReader, PackedWriter};
-use super::{Form, KIND_SERVICE, PackedEntry, header, read_extensions, write_extensions};
+use super::{Form, PackedEntry, header, read_extensions, write_extensions};
 use crate::model::{
     Extensions, InstanceId, PRIORITY_KEY, Port, ServiceName, ServiceRecord, TaggedAddress, Weights,
-    named_ports,
+    entry_kind, named_ports,
 };
 use std::fmt;
 use std::sync::Arc;
@@ -77,7 +77,7 @@ impl PackedService {
     pub fn new(record: &ServiceRecord) -> Self {
         let r = record;
         let id = r.id.as_str();
-        let mut out = PackedWriter::after(id, header(Form::Service, KIND_SERVICE, id));
+        let mut out = PackedWriter::after(id, header(Form::Service, entry_kind::SERVICE, id));
         out.text(r.name.as_str());
         out.number(r.tags.len());
         r.tags.iter().for_each(|tag| out.text(tag));

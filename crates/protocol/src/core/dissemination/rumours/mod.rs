@@ -48,13 +48,12 @@ use crate::core::deadline::earliest;
 use crate::core::dissemination::queue::RumourQueue;
 use crate::core::members::swim::Peers;
 use crate::core::outbox::packing::Packing;
-use crate::model::{EntryKey, Instant, NodeKey, UserEvent};
+use crate::model::{EntryKey, Instant, NodeKey, UserEvent, entry_kind};
 use crate::wire::frame::{
     Accusation, Body, Charge, FRAME_OVERHEAD_BYTES, Head, Liveness, MemberUpdate, Record, Restarting,
     SilenceNotice,
 };
 use crate::wire::packed::share_heads;
-use crate::wire::return_mark::RETURN_MARK_KIND;
 use crate::wire::{ClusterHash, DatagramBuilder, Frame, codec};
 use bulk::BulkRumours;
 use payload::{Payload, RumourTopic};
@@ -305,7 +304,7 @@ impl Rumours {
         if self.muted == Some(record.head.owner) {
             return;
         }
-        if record.item.kind == RETURN_MARK_KIND && self.has_many_members() {
+        if record.item.kind == entry_kind::RETURN_MARK && self.has_many_members() {
             return self.bulk_record(record, key, age, now);
         }
         let Some(bytes) = eager_bytes(&record) else { return self.head(record.head, from, now) };

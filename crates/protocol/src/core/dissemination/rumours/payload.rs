@@ -1,12 +1,10 @@
 //! What rumours are about, what they contain, and their frames.
 
-use crate::model::{EntryKey, Instant, NodeKey, UserEvent, UserEventId};
+use crate::model::{EntryKey, Instant, NodeKey, UserEvent, UserEventId, entry_kind};
 use crate::wire::Frame;
 use crate::wire::frame::{
     AGE_UNKNOWN, Accusation, Charge, Head, MemberUpdate, Record, Restarting, SilenceNotice,
 };
-use crate::wire::port_report::PORT_REPORT_KIND;
-use crate::wire::return_mark::RETURN_MARK_KIND;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +30,7 @@ pub(crate) enum RumourTopic {
 impl RumourTopic {
     /// Return marks and port reports are spread and limited like the news about their members.
     pub(super) const fn is_member_record(&self) -> bool {
-        matches!(self, Self::Entry(_, EntryKey::Unknown(RETURN_MARK_KIND | PORT_REPORT_KIND, _)))
+        matches!(self, Self::Entry(_, EntryKey::Other(entry_kind::RETURN_MARK | entry_kind::PORT_REPORT, _)))
     }
 }
 

@@ -1,9 +1,9 @@
 use super::*;
 use crate::core::config::Settings;
-use crate::model::{Generation, Version};
+use crate::model::{Generation, Version, entry_kind};
 use crate::wire::datagram::open;
 use crate::wire::frame::{Epoch, Item, Liveness};
-use crate::wire::port_report::{PORT_REPORT_KIND, report_key};
+use crate::wire::port_report::report_key;
 
 const TO: NodeKey = NodeKey(7);
 const OWN: NodeKey = NodeKey(100);
@@ -113,7 +113,7 @@ fn accusation_never_overtakes_its_port_report() {
                 let head = Head { owner: OWN, generation: Generation(1), version, digest: 0 };
                 let item = Item {
                     version,
-                    kind: PORT_REPORT_KIND,
+                    kind: entry_kind::PORT_REPORT,
                     id: format!("{subject:016x}"),
                     body: Body::Deleted,
                 };

@@ -8,8 +8,8 @@ use crate::core::local::{deregister_service, remove_check, service_maintenance, 
 use crate::model::phrases::TTL_EXPIRED;
 use crate::model::{
     ActiveCheck, CheckDefinition, CheckId, CheckKind, CheckStatus, DefinedCheck, DerivedCheck, EntryKey,
-    Holder, HolderPhase, InstanceFacts, InstanceId, Instant, LocalCheck, LocalState, OWN_WEIGHTS_FIELD, Port,
-    ServiceRecord, Weights, captured_output, named_ports,
+    Holder, HolderPhase, InstanceFacts, InstanceId, Instant, LocalCheck, LocalState, Port, ServiceRecord,
+    Weights, captured_output, named_ports, service_field,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -435,7 +435,7 @@ fn record_of(id: &InstanceId, facts: &InstanceFacts, holder: &Holder) -> Service
         (defined, own) => {
             let only = defined.or(own).expect("a holder without either is never shown");
             let mut record = ServiceRecord { id: id.clone(), ..only.clone() };
-            record.extensions.remove(&OWN_WEIGHTS_FIELD);
+            record.extensions.remove(&service_field::OWN_WEIGHTS);
             return record;
         }
     };
@@ -456,7 +456,7 @@ fn record_of(id: &InstanceId, facts: &InstanceFacts, holder: &Holder) -> Service
     let mut ports = named_ports(&record.extensions);
     ports.iter_mut().filter(|named| named.is_default).for_each(|named| named.port = port);
     record.set_named_ports(&ports);
-    if record.extensions.remove(&OWN_WEIGHTS_FIELD).is_some() || own.weights != Weights::default() {
+    if record.extensions.remove(&service_field::OWN_WEIGHTS).is_some() || own.weights != Weights::default() {
         record.weights = own.weights;
     }
     if !own.socket_path.is_empty() {

@@ -10,12 +10,10 @@ mod saved;
 use super::table::EntryTable;
 use super::withheld::{StampedEntry, WithheldWrites, is_good_news};
 use super::{MergeRefusal, Pulled};
-use crate::model::{EntryKey, Generation, NodeKey, PackedEntry, Version};
-use crate::wire::crash_list::CRASH_LIST_KIND;
+use crate::model::{EntryKey, Generation, NodeKey, PackedEntry, Version, entry_kind};
 use crate::wire::frame::{Epoch, Held, RowTable};
 use crate::wire::record;
-use crate::wire::return_mark::{self, RETURN_MARK_KIND, ReturnMark};
-use crate::wire::value::VALUE_KIND;
+use crate::wire::return_mark::{self, ReturnMark};
 use std::collections::BTreeSet;
 
 /// Deletions that a table keeps within its prefix.
@@ -132,7 +130,8 @@ impl Owner {
     /// parts of large services. The return mark and the crash list do not count against the limit on registrations.
     pub(crate) fn other_count(&self) -> usize {
         let is_live = |kind: &&u8| self.table.get(**kind, "").is_some_and(|(_, entry)| !entry.is_deleted());
-        self.other.saturating_sub([RETURN_MARK_KIND, CRASH_LIST_KIND].iter().filter(is_live).count())
+        self.other
+            .saturating_sub([entry_kind::RETURN_MARK, entry_kind::CRASH_LIST].iter().filter(is_live).count())
     }
 
     /// The number of live entries of this generation that this version cannot show.
@@ -174,7 +173,7 @@ impl Owner {
         let reached = mark.max(Some((Epoch::first_of(self.generation), 0)));
         // The write that replaced such an instance first may be older than the mark.
         let shows_replaced =
-            || self.withheld.replaced().any(|(.., entry)| entry.kind() == record::SERVICE_KIND);
+            || self.withheld.replaced().any(|(.., entry)| entry.kind() == entry_kind::SERVICE);
         (self.withheld.has_settled() && !self.is_unconfirmed && !shows_replaced() && reached >= Some(wanted))
             || self.refused == Some(MergeRefusal::Full)
     }
@@ -320,7 +319,7 @@ impl Owner {
 
     /// The live entries in key order, numbered as the first writes of a new generation. That needs no return mark.
     fn renumbered(&self) -> impl Iterator<Item = (Version, &PackedEntry)> {
-        (1u64..).map(Version).zip(self.table.live().filter(|entry| entry.kind() != RETURN_MARK_KIND))
+        (1u64..).map(Version).zip(self.table.live().filter(|entry| entry.kind() != entry_kind::RETURN_MARK))
     }
 
     /// Turns the known table into the first writes of a new generation. An owner that restarted unchanged and
@@ -329,8 +328,10 @@ impl Owner {
     pub(super) fn adopt(&mut self, owner: NodeKey, generation: Generation) -> Vec<EntryKey> {
         let mut changed = self.withheld.reveal_where(|_, _| true);
         // Readers see the version of a value.
-        let differing =
-            self.table.live().filter(|entry| [VALUE_KIND, RETURN_MARK_KIND].contains(&entry.kind()));
+        let differing = self
+            .table
+            .live()
+            .filter(|entry| [entry_kind::VALUE, entry_kind::RETURN_MARK].contains(&entry.kind()));
         changed.extend(differing.map(PackedEntry::key));
         changed.extend(self.confirm());
         let mut new = Self { generation, ..Self::default() };
@@ -362,8 +363,8 @@ impl Owner {
     ) -> MergeOutcome {
         let (kind, id) = (entry.kind(), entry.id());
         // Only a value can be missing from the settled part of the table.
-        let is_known =
-            version <= self.complete_to || (kind != VALUE_KIND && version <= self.withheld.settled_to());
+        let is_known = version <= self.complete_to
+            || (kind != entry_kind::VALUE && version <= self.withheld.settled_to());
         if is_known || self.table.get(kind, id).is_some_and(|(v, _)| v >= version) {
             return MergeOutcome { behind: self.is_behind(), ..MergeOutcome::default() };
         }
@@ -385,7 +386,7 @@ impl Owner {
         let differs = match shown {
             // A new generation repeats most entries. Readers see the version of a value as well.
             Some((generation, _, old)) => {
-                generation == self.generation || old != *new || new.kind() == VALUE_KIND
+                generation == self.generation || old != *new || new.kind() == entry_kind::VALUE
             }
             None => !new.is_deleted(),
         };
@@ -403,7 +404,7 @@ impl Owner {
             self.other += usize::from(record::is_other(&entry));
             self.hidden += usize::from(entry.is_hidden());
         }
-        if kind == record::key_parts(&EntryKey::Node).0 {
+        if kind == entry_kind::NODE {
             self.left_in = super::is_left_record(&entry).then_some(self.generation);
         }
         self.bytes += entry.size();
@@ -480,7 +481,7 @@ impl Owner {
         if pulled.generation != self.generation || self.may_be_half_pulled_at(pulled.complete_to) {
             return Vec::new();
         }
-        let mut changed = self.keep_only(pulled, |entry| entry.kind() == VALUE_KIND);
+        let mut changed = self.keep_only(pulled, |entry| entry.kind() == entry_kind::VALUE);
         changed.extend(self.withheld.settle(pulled.complete_to, self.complete_to, &self.table));
         changed
     }

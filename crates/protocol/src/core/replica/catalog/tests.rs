@@ -29,7 +29,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
 
 fn key(k: u8) -> EntryKey {
     // A kind that this version does not know. Its bodies are not decoded, so any bytes will do.
-    EntryKey::Unknown(9, format!("k{k}").into())
+    EntryKey::Other(9, format!("k{k}").into())
 }
 
 fn catalog() -> Catalog {
@@ -356,7 +356,7 @@ fn bounded_number_of_remembered_deletions_is_enough() {
         c.write_own(
             OWNER,
             GENERATION,
-            EntryKey::Unknown(9, format!("{n}").into()),
+            EntryKey::Other(9, format!("{n}").into()),
             Some(Bytes::from_static(b"x")),
         )
     };
@@ -365,7 +365,7 @@ fn bounded_number_of_remembered_deletions_is_enough() {
         early.apply_record(r).expect("accepted");
     }
     for n in 0..999u32 {
-        own.write_own(OWNER, GENERATION, EntryKey::Unknown(9, format!("{n}").into()), None);
+        own.write_own(OWNER, GENERATION, EntryKey::Other(9, format!("{n}").into()), None);
     }
     assert!(own.owner(OWNER).expect("known").slot_count() < 100, "deletions do not pile up");
     pull(&own, &mut early, 1_300);
@@ -453,7 +453,7 @@ fn invalid_records_are_hidden_and_relayed_unchanged() {
     own.write_own(OWNER, GENERATION, id("good"), Some(service("good", "10.0.0.1")));
     own.write_own(OWNER, GENERATION, id("text"), Some(service("text", "a;\nserver b")));
     own.write_own(OWNER, GENERATION, id("bytes"), Some(Bytes::from_static(&[255; 10])));
-    own.write_own(OWNER, GENERATION, EntryKey::Unknown(1, "".into()), Some(Bytes::from_static(b"x")));
+    own.write_own(OWNER, GENERATION, EntryKey::Other(1, "".into()), Some(Bytes::from_static(b"x")));
     own.write_own(OWNER, GENERATION, EntryKey::Node, Some(Bytes::from_static(b"somebody else")));
     own.write_own(OWNER, GENERATION, id("last"), Some(service("last", "")));
     let mut relay = catalog();

@@ -16,10 +16,8 @@
 //! A new generation withholds the end of all earlier entries in the same way, until it has settled for the first time.
 
 use super::table::EntryTable;
-use crate::model::{EntryKey, Generation, PackedEntry, Version};
-use crate::wire::record::{self, CHECK_KIND, SERVICE_KIND};
-use crate::wire::return_mark::RETURN_MARK_KIND;
-use crate::wire::value::VALUE_KIND;
+use crate::model::{EntryKey, Generation, PackedEntry, Version, entry_kind};
+use crate::wire::record;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An entry with the generation and version of its write.
@@ -28,8 +26,8 @@ pub(super) type StampedEntry = (Generation, Version, PackedEntry);
 /// Whether replacing `shown` by `new` could send callers somewhere. `new` may be a deletion.
 pub(super) fn is_good_news(shown: Option<&PackedEntry>, new: &PackedEntry) -> bool {
     match new.kind() {
-        SERVICE_KIND | RETURN_MARK_KIND => !new.is_deleted() && shown != Some(new),
-        CHECK_KIND => shown.and_then(record::unpack_check).is_some_and(|old| {
+        entry_kind::SERVICE | entry_kind::RETURN_MARK => !new.is_deleted() && shown != Some(new),
+        entry_kind::CHECK => shown.and_then(record::unpack_check).is_some_and(|old| {
             record::unpack_check(new)
                 .is_none_or(|new| new.status() < old.status() || new.service_id() != old.service_id())
         }),
@@ -180,8 +178,8 @@ impl WithheldWrites {
             match table.get(kind, id) {
                 Some((version, _)) if version > withheld.settled_to => false,
                 // The new generation does not have this instance.
-                None if kind == SERVICE_KIND => true,
-                None if kind == VALUE_KIND => complete_to >= withheld.settled_to,
+                None if kind == entry_kind::SERVICE => true,
+                None if kind == entry_kind::VALUE => complete_to >= withheld.settled_to,
                 _ if unsettled.is_empty() => true,
                 _ => withheld
                     .concern(key, table)
@@ -195,7 +193,7 @@ impl WithheldWrites {
             EntryKey::Service(id) => Some(Concern::Instance(id.to_string())),
             EntryKey::Check(id) => {
                 let shown = self.shown.get(key).into_iter().flatten().map(|(.., entry)| entry);
-                let written = table.get(CHECK_KIND, id.as_str()).map(|(_, entry)| entry);
+                let written = table.get(entry_kind::CHECK, id.as_str()).map(|(_, entry)| entry);
                 let checks = shown.chain(written).filter_map(record::unpack_check);
                 let mut instances: Vec<_> =
                     checks.map(|check| check.service_id().map(str::to_owned)).collect();
@@ -205,7 +203,7 @@ impl WithheldWrites {
                     _ => Concern::All,
                 })
             }
-            EntryKey::Node | EntryKey::Unknown(..) => None,
+            EntryKey::Node | EntryKey::Other(..) => None,
         }
     }
 }

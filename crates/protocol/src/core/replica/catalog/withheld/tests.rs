@@ -4,7 +4,7 @@ use crate::core::replica::catalog::{Catalog, Pulled, ServiceState};
 use crate::core::replica::pull::Pull;
 use crate::model::{
     CheckId, CheckRecord, CheckStatus, Entry, EntryKey, Generation, InstanceId, NodeKey, ServiceName,
-    ServiceRecord, Version,
+    ServiceRecord, Version, entry_kind,
 };
 use crate::wire::frame::{Record, Want};
 use crate::wire::record;
@@ -32,7 +32,7 @@ fn check(n: usize) -> (EntryKey, Entry) {
 }
 
 fn value_key() -> EntryKey {
-    EntryKey::from_parts(crate::wire::value::VALUE_KIND, "key")
+    EntryKey::from_parts(entry_kind::VALUE, "key")
 }
 
 /// What an owner sends that writes these entries.
