@@ -238,21 +238,12 @@ pub struct LinkedCheck {
 impl LinkedCheck {
     /// Describes a check.
     pub const fn new(id: String, name: String, status: CheckStatus, is_of_node: bool) -> Self {
-        let status = match status {
-            CheckStatus::Passing => 0,
-            CheckStatus::Warning => 1,
-            CheckStatus::Critical => 2,
-        };
-        Self { id, name, is_of_node, status }
+        Self { id, name, is_of_node, status: record::status_byte(status) }
     }
 
     /// Its status. A status of a newer version counts as critical.
     pub const fn status(&self) -> CheckStatus {
-        match self.status {
-            0 => CheckStatus::Passing,
-            1 => CheckStatus::Warning,
-            _ => CheckStatus::Critical,
-        }
+        record::status_from_byte(self.status)
     }
 }
 

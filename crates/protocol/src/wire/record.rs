@@ -82,11 +82,20 @@ struct CheckBodyOf<'a> {
     extensions: Extensions,
 }
 
-const fn status_byte(status: CheckStatus) -> u8 {
+pub(super) const fn status_byte(status: CheckStatus) -> u8 {
     match status {
         CheckStatus::Passing => 0,
         CheckStatus::Warning => 1,
         CheckStatus::Critical => 2,
+    }
+}
+
+/// A newer version may have other statuses. They count as critical, so that the instance gets no traffic.
+pub(super) const fn status_from_byte(byte: u8) -> CheckStatus {
+    match byte {
+        0 => CheckStatus::Passing,
+        1 => CheckStatus::Warning,
+        _ => CheckStatus::Critical,
     }
 }
 
@@ -233,13 +242,7 @@ pub fn decode(key: &EntryKey, body: &[u8]) -> Result<Entry, Malformed> {
                 id: id.clone(),
                 name: b.name,
                 service_id: b.service_id,
-                // A newer version may have other statuses. Treat them as critical, so that the instance gets
-                // no traffic.
-                status: match b.status {
-                    0 => CheckStatus::Passing,
-                    1 => CheckStatus::Warning,
-                    _ => CheckStatus::Critical,
-                },
+                status: status_from_byte(b.status),
                 notes: b.notes,
                 output: b.output,
                 kind: b.kind,
