@@ -32,7 +32,7 @@ fn service_vanishes_with_its_host_unless_it_was_deregistered_and_a_crash_does_no
     wait_for(&observer, "retired", None);
 
     let is_saved = || {
-        let file = std::fs::read(places[0].path("data/vanished")).ok()?;
+        let file = std::fs::read(places[0].path("data/losses")).ok()?;
         let text = String::from_utf8_lossy(&file);
         (text.contains("lost") && !text.contains("retired")).then_some(())
     };

@@ -15,11 +15,12 @@ use crate::model::{
 use crate::node::ViewObserver;
 use crate::node::clock::ClockReading;
 use crate::node::net::udp::SocketStats;
-use crate::node::persist::ServiceHealthFiles;
+use crate::node::persist::CacheFile;
 use crate::node::reporting::check_log::CheckLog;
 use crate::node::reporting::host_diagnostics::{self, ClockWatch, millis};
 use crate::node::reporting::member_log::MemberLog;
 use crate::node::reporting::publish::{LoopStats, NodeCounters, Publisher, WriteStats};
+use crate::view::LossLedger;
 use crate::view::{LinkedCluster, ObservationScope};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -41,7 +42,7 @@ pub(super) struct StateReporter {
     /// When the observer may begin to work on the published changes.
     settles_at: Option<Instant>,
     saver: Option<CatalogSaver>,
-    health_files: Option<ServiceHealthFiles>,
+    losses_file: Option<CacheFile<LossLedger>>,
     key_watch: KeyWatch,
     clock_watch: ClockWatch,
     schedule: StatusSchedule,
@@ -69,7 +70,7 @@ impl StateReporter {
             observer: None,
             settles_at: None,
             saver: None,
-            health_files: None,
+            losses_file: None,
             key_watch,
             clock_watch: ClockWatch::default(),
             schedule: StatusSchedule::new(now),
@@ -97,8 +98,8 @@ impl StateReporter {
         self.saver = Some(saver);
     }
 
-    pub(super) fn set_health_files(&mut self, files: ServiceHealthFiles) {
-        self.health_files = Some(files);
+    pub(super) fn set_losses_file(&mut self, file: CacheFile<LossLedger>) {
+        self.losses_file = Some(file);
     }
 
     /// Call this after the last publication of a turn.
@@ -157,16 +158,10 @@ impl StateReporter {
         let is_new = mirror.is_dirty();
         mirror.publish();
         let observations = mirror.take_observations();
-        if let Some(files) = &self.health_files {
-            files.vanished.follow(mirror.vanished());
-            files.lost_primaries.follow(mirror.lost_primaries());
-            files.shortfalls.follow(mirror.shortfalls());
-            files.outages.follow(mirror.outages());
+        if let Some(file) = &self.losses_file {
+            file.follow(mirror.losses());
         }
-        if !mirror.vanished().is_empty()
-            || !mirror.lost_primaries().is_empty()
-            || !mirror.shortfalls().is_empty()
-        {
+        if mirror.losses().size() > 0 {
             // They expire with a status, which a node without peers would not publish.
             self.schedule.mark_stale();
         }

@@ -44,7 +44,7 @@ use crate::node::net::udp::{GatewaySocket, without_zone};
 use crate::node::persist::catalog::{self, CatalogHeir};
 use crate::node::persist::commit_queue::CommitQueue;
 use crate::node::persist::start_plan::{DataDirContents, StartPlan};
-use crate::node::persist::{CacheFile, DataDir, Saved, ServiceHealthFiles, StateLease, StateWriter};
+use crate::node::persist::{CacheFile, DataDir, Saved, StateLease, StateWriter, open_losses};
 use crate::node::program::NodeProgram;
 use crate::node::reporting::observer::ViewObserver;
 use crate::node::reporting::publish::Publisher;
@@ -154,7 +154,10 @@ impl BoundNode {
         let key_watch = KeyWatch::new(plan.decision.notes, unreached);
         let diagnostics = DiagnosticQueue::new(plan.moved_from, plan.transition.as_ref(), runtime.clone());
         let (cache_dir, cluster) = (setup.data_dir.as_deref(), &identity.cluster);
-        let health_files = cache_dir.map(|dir| ServiceHealthFiles::open(dir, cluster, &mut builder, runtime));
+        let losses_file = cache_dir.map(|dir| open_losses(dir, cluster, runtime));
+        if let Some(file) = &losses_file {
+            builder.restore_losses(file.content());
+        }
         let eof_survey = match cache_dir {
             Some(dir) => EofSurvey::resume(CacheFile::open(dir, cluster, runtime), &mut agent, now),
             None => EofSurvey::default(),
@@ -166,7 +169,7 @@ impl BoundNode {
         let publisher = Publisher::new(builder, setup.withdraw_max);
         let mut reporter = StateReporter::new(publisher, key_watch, identity.name.key(), now);
         reporter.set_clock(started_unix_ms);
-        health_files.into_iter().for_each(|files| reporter.set_health_files(files));
+        losses_file.into_iter().for_each(|files| reporter.set_losses_file(files));
         // Links appear in the view in the loop's first turn, and a reader can be faster than that.
         let state =
             if setup.links.links.is_empty() { agent.catalog_state() } else { CatalogState::Searching };

@@ -6,27 +6,25 @@
 use super::{format, new_name, read_file};
 use crate::host::edge::disk::{OpenMode, disk};
 use crate::host::edge::task;
-use crate::model::{CrashReport, Port};
-use crate::view::{
-    LostPrimaries, LostPrimary, OutageOrigin, OutageOrigins, ServiceShortfall, ServiceShortfalls,
-    VanishedService, VanishedServices, ViewBuilder,
-};
+use crate::model::Port;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 /// The pause after a write, so that changes to thousands of services do not keep the disk busy.
-const PAUSE_PER_ROW: Duration = Duration::from_micros(100);
+const PAUSE_PER_BYTE: Duration = Duration::from_nanos(500);
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
 
 /// The content of one file. A clone is cheap.
 pub(in crate::node) trait CachedRows: Clone + Send + Sync + 'static {
     const FILE: &str;
+    /// The files of earlier releases whose content this one has taken over. They are removed once it is saved.
+    const REPLACES: &[&str] = &[];
     /// Part of the file's format.
     type Row: Serialize + DeserializeOwned + Send;
 
@@ -34,97 +32,6 @@ pub(in crate::node) trait CachedRows: Clone + Send + Sync + 'static {
     fn to_rows(&self) -> Vec<Self::Row>;
     /// The loop calls this in every turn. It may return false for equal contents.
     fn is_same(&self, other: &Self) -> bool;
-}
-
-impl CachedRows for VanishedServices {
-    const FILE: &str = "vanished";
-    /// A service, a time and a reason.
-    type Row = (String, u64, String);
-
-    fn from_rows(rows: Vec<Self::Row>) -> Self {
-        let entry = |(name, since_unix_ms, reason): Self::Row| {
-            (Arc::<str>::from(name.to_lowercase()), VanishedService { name, since_unix_ms, reason })
-        };
-        rows.into_iter().map(entry).collect()
-    }
-
-    fn to_rows(&self) -> Vec<Self::Row> {
-        self.values().map(|lost| (lost.name.clone(), lost.since_unix_ms, lost.reason.clone())).collect()
-    }
-
-    fn is_same(&self, other: &Self) -> bool {
-        self.ptr_eq(other)
-    }
-}
-
-impl CachedRows for LostPrimaries {
-    const FILE: &str = "lost-primaries";
-    /// A service, a time and a priority.
-    type Row = (String, u64, u16);
-
-    fn from_rows(rows: Vec<Self::Row>) -> Self {
-        let entry = |(name, since_unix_ms, priority): Self::Row| {
-            (Arc::<str>::from(name), LostPrimary { priority, since_unix_ms })
-        };
-        rows.into_iter().map(entry).collect()
-    }
-
-    fn to_rows(&self) -> Vec<Self::Row> {
-        self.iter().map(|(name, lost)| (name.to_string(), lost.since_unix_ms, lost.priority)).collect()
-    }
-
-    fn is_same(&self, other: &Self) -> bool {
-        self.ptr_eq(other)
-    }
-}
-
-impl CachedRows for ServiceShortfalls {
-    const FILE: &str = "crashes";
-    /// A service, the instances that it needs, its open crashes and its settled ones. A crash is a node, an ID, a cause and a time.
-    type Row = (String, u32, [Vec<(String, String, String, u64)>; 2]);
-
-    fn from_rows(rows: Vec<Self::Row>) -> Self {
-        let crash = |(node, id, cause, since_unix_ms)| CrashReport { node, id, cause, since_unix_ms };
-        let entry = |(name, needed, lists): Self::Row| {
-            let [crashes, settled] = lists.map(|list| list.into_iter().map(crash).collect());
-            (
-                Arc::<str>::from(name),
-                Arc::new(ServiceShortfall { needed, crashes, settled, ..ServiceShortfall::default() }),
-            )
-        };
-        rows.into_iter().map(entry).collect()
-    }
-
-    fn to_rows(&self) -> Vec<Self::Row> {
-        let row = |crash: CrashReport| (crash.node, crash.id, crash.cause, crash.since_unix_ms);
-        let lists = |known: &ServiceShortfall| {
-            [&known.crashes, &known.settled].map(|list| list.iter().cloned().map(row).collect())
-        };
-        self.iter().map(|(name, known)| (name.to_string(), known.needed, lists(known))).collect()
-    }
-
-    fn is_same(&self, other: &Self) -> bool {
-        self.ptr_eq(other)
-    }
-}
-
-impl CachedRows for OutageOrigins {
-    const FILE: &str = "outages";
-    /// A service, and whether a drain began its outage.
-    type Row = (String, bool);
-
-    fn from_rows(rows: Vec<Self::Row>) -> Self {
-        let origin = |is_drain| if is_drain { OutageOrigin::Drain } else { OutageOrigin::Loss };
-        rows.into_iter().map(|(name, is_drain)| (Arc::<str>::from(name), origin(is_drain))).collect()
-    }
-
-    fn to_rows(&self) -> Vec<Self::Row> {
-        self.iter().map(|(name, origin)| (name.to_string(), *origin == OutageOrigin::Drain)).collect()
-    }
-
-    fn is_same(&self, other: &Self) -> bool {
-        self.ptr_eq(other)
-    }
 }
 
 /// The local ports whose servers accept connections, but have not responded to EOF.
@@ -192,37 +99,7 @@ impl<T: CachedRows> CacheFile<T> {
     }
 }
 
-/// The files that keep the alerts about services as they are.
-pub(in crate::node) struct ServiceHealthFiles {
-    pub(in crate::node) vanished: CacheFile<VanishedServices>,
-    pub(in crate::node) lost_primaries: CacheFile<LostPrimaries>,
-    pub(in crate::node) outages: CacheFile<OutageOrigins>,
-    pub(in crate::node) shortfalls: CacheFile<ServiceShortfalls>,
-}
-
-impl ServiceHealthFiles {
-    /// Opens the files, and gives `builder` their contents.
-    pub(in crate::node) fn open(
-        dir: &Path,
-        cluster: &str,
-        builder: &mut ViewBuilder,
-        runtime: &Handle,
-    ) -> Self {
-        let files = Self {
-            vanished: CacheFile::open(dir, cluster, runtime),
-            lost_primaries: CacheFile::open(dir, cluster, runtime),
-            outages: CacheFile::open(dir, cluster, runtime),
-            shortfalls: CacheFile::open(dir, cluster, runtime),
-        };
-        builder.restore_vanished(files.vanished.content().values().cloned());
-        builder.restore_lost_primaries(files.lost_primaries.content());
-        builder.restore_shortfalls(files.shortfalls.content());
-        builder.restore_outages(files.outages.content());
-        files
-    }
-}
-
-fn read<Row: DeserializeOwned>(path: &Path, cluster: &str) -> Vec<Row> {
+pub(super) fn read<Row: DeserializeOwned>(path: &Path, cluster: &str) -> Vec<Row> {
     let Ok(Some(Ok(file))) = read_file(path) else { return Vec::new() };
     let (saved_in, rows): (String, Vec<_>) = format::decode(&file).unwrap_or_default();
     if saved_in == cluster { rows } else { Vec::new() }
@@ -239,10 +116,7 @@ pub(crate) fn fuzz_caches(payload: &[u8]) {
         assert!(T::from_rows(again).to_rows() == rows, "{} changes when it is saved again", T::FILE);
     }
     let file = format::file_of(payload);
-    survives::<VanishedServices>(&file);
-    survives::<LostPrimaries>(&file);
-    survives::<OutageOrigins>(&file);
-    survives::<ServiceShortfalls>(&file);
+    survives::<crate::view::LossLedger>(&file);
     survives::<PortsIgnoringEof>(&file);
     survives::<WatchedListeners>(&file);
     if let Ok(history) = format::decode::<crate::core::KeyHistory>(&file) {
@@ -254,25 +128,38 @@ pub(crate) fn fuzz_caches(payload: &[u8]) {
 async fn save_changes<T: CachedRows>(dir: PathBuf, cluster: String, mut latest: watch::Receiver<T>) {
     while latest.changed().await.is_ok() {
         let content = latest.borrow_and_update().clone();
-        let rows = content.to_rows();
-        let pause = PAUSE_PER_ROW * rows.len() as u32;
         let (dir, cluster) = (dir.clone(), cluster.clone());
-        if let Ok(Err(error)) = task::spawn_blocking(move || write(&dir, T::FILE, &cluster, rows)).await {
-            tracing::debug!(%error, file = T::FILE, "cannot save a cache");
+        match task::spawn_blocking(move || write(&dir, &cluster, &content)).await {
+            Ok(Ok(bytes)) => tokio::time::sleep(PAUSE_PER_BYTE * bytes as u32).await,
+            Ok(Err(error)) => {
+                tracing::debug!(%error, file = T::FILE, "cannot save a cache");
+                tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
+            }
+            Err(_) => return,
         }
-        tokio::time::sleep(pause).await;
     }
 }
 
-fn write<Row: Serialize>(dir: &Path, name: &str, cluster: &str, rows: Vec<Row>) -> io::Result<()> {
-    let (path, new) = (dir.join(name), dir.join(new_name(name)));
-    // This needs no room, so a full disk cannot keep a service vanished that has returned.
+/// Returns the size of the file.
+fn write<T: CachedRows>(dir: &Path, cluster: &str, content: &T) -> io::Result<usize> {
+    let remove = |name: &str| {
+        let path = dir.join(name);
+        if disk().exists(&path) { disk().remove(&path) } else { Ok(()) }
+    };
+    let (rows, new) = (content.to_rows(), dir.join(new_name(T::FILE)));
+    let mut size = 0;
     if rows.is_empty() {
-        return if disk().exists(&path) { disk().remove(&path) } else { Ok(()) };
+        // This needs no room, so a full disk cannot keep a service vanished that has returned.
+        remove(T::FILE)?;
+    } else {
+        let bytes = format::encode(&(cluster, rows)).map_err(io::Error::other)?;
+        let mut file = disk().open(&new, OpenMode::Truncate)?;
+        file.write_all(&bytes)?;
+        file.sync()?;
+        disk().rename(&new, &dir.join(T::FILE))?;
+        disk().sync_dir(dir)?;
+        size = bytes.len();
     }
-    let mut file = disk().open(&new, OpenMode::Truncate)?;
-    file.write_all(&format::encode(&(cluster, rows)).map_err(io::Error::other)?)?;
-    file.sync()?;
-    disk().rename(&new, &path)?;
-    disk().sync_dir(dir)
+    T::REPLACES.iter().try_for_each(|name| remove(name))?;
+    Ok(size)
 }

@@ -16,6 +16,7 @@ pub(super) mod former;
 mod holders;
 mod journal;
 mod lease;
+mod losses;
 mod membership;
 pub(super) mod pending;
 mod reserve;
@@ -28,9 +29,10 @@ mod writer;
 
 #[cfg(feature = "agent")]
 pub(crate) use caches::fuzz_caches;
-pub(in crate::node) use caches::{CacheFile, PortsIgnoringEof, ServiceHealthFiles, WatchedListeners};
+pub(in crate::node) use caches::{CacheFile, PortsIgnoringEof, WatchedListeners};
 pub(crate) use holders::HoldersFile;
 pub(in crate::node) use lease::StateLease;
+pub(in crate::node) use losses::open_losses;
 pub(crate) use reserve::{ReserveFile, SavedWithdrawal};
 pub(crate) use saved::SavedFactTable;
 pub(crate) use saved::{Content, Saved, StateAuthor};

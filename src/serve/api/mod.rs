@@ -40,6 +40,7 @@ pub(crate) use shoal::service_metrics::ServiceMetrics;
 pub(crate) use xds::tests::first_priority;
 
 use crate::model::{NodeId, NodeName};
+use crate::node::clock;
 use crate::node::request::Request;
 use crate::serve::callers::{CallerRecorder, CallerSurveyor};
 use crate::serve::clusters::ClusterReader;
@@ -249,16 +250,17 @@ impl App {
         self.lanes.run(instances, work).await
     }
 
-    /// The current time, computed from the wall clock at the start.
-    fn unix_ms(&self) -> u64 {
-        let elapsed_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.info.started_unix_ms.saturating_add(elapsed_ms)
+    /// Microseconds since 1970 that never go back within a run, for ordering. Times that are shown or compared come from
+    /// [`clock::unix_millis`], like those in the view.
+    fn steady_unix_us(&self) -> u64 {
+        let elapsed_us = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
+        self.info.started_unix_ms.saturating_mul(1_000).saturating_add(elapsed_us)
     }
+}
 
-    fn wall_clock(&self) -> jiff::Timestamp {
-        let ms = i64::try_from(self.unix_ms()).unwrap_or(i64::MAX);
-        jiff::Timestamp::from_millisecond(ms).unwrap_or(jiff::Timestamp::MAX)
-    }
+fn wall_clock() -> jiff::Timestamp {
+    let ms = i64::try_from(clock::unix_millis()).unwrap_or(i64::MAX);
+    jiff::Timestamp::from_millisecond(ms).unwrap_or(jiff::Timestamp::MAX)
 }
 
 /// The API as a service for all listeners. Cheap to clone.

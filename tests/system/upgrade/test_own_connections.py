@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import signal
 import socket
 import threading
@@ -104,6 +105,11 @@ def test_healthy_servers_outlive_an_agent_that_crashes_soon_after_a_restart(sand
     assert (health(caller, "dns"), health(caller, "stats")) == ("degraded", "last_resort")
 
 
+def saved_losses(agent):
+    path = agent.data / "losses"
+    return path.read_bytes() if path.exists() else b""
+
+
 @pytest.mark.parametrize(("reason", "is_paged"), [(None, True), ("scale-in", True), ("kernel", False)])
 def test_only_maintenance_that_precedes_an_outage_delays_its_page(sandbox, reason, is_paged):
     observer, _, owner = cluster(sandbox, "", "", "")
@@ -114,13 +120,13 @@ def test_only_maintenance_that_precedes_an_outage_delays_its_page(sandbox, reaso
         poll_equal("the health", lambda: health(observer, "wiki"), "unavailable")
         owner.stop()
         poll_equal("the health", lambda: health(observer, "wiki"), "vanished")
-        poll("the service is saved", (observer.data / "vanished").exists)
+        poll("the service is saved", lambda: b"left the cluster" in saved_losses(observer))
     else:
         owner.kill()
         poll("the outage pages", lambda: pages(observer, "wiki"))
         observer.cli("maintenance", "on", "--node", "n3", "--reason", "dead")
     assert pages(observer, "wiki") == is_paged
-    poll("the origin is saved", (observer.data / "outages").exists)
+    poll("the origin is saved", lambda: re.search(rb'"began_with_drain":(true|false)', saved_losses(observer)))
 
     observer.kill()
     observer.start()

@@ -219,7 +219,7 @@ def test_lowest_priority_is_healthy_and_a_primary_that_left_counts_after_a_resta
     assert problems(observer) == {}
 
     primary.stop()
-    poll("the loss is saved", (observer.data / "lost-primaries").exists)
+    poll("the loss is saved", (observer.data / "losses").exists)
     observer.kill()
     observer.start()
     poll_equal("the instances", lambda: len(observer.get("/v1/health/service/db")), 2)

@@ -51,7 +51,7 @@ impl Remote {
         builder.set_preference(preference);
         // Last resorts would never expire here, and would depend on whether this view existed when their node failed.
         builder.set_withdraw_max(100);
-        builder.ignore_vanished();
+        builder.ignore_losses();
         Self {
             builder,
             reader,

@@ -284,24 +284,9 @@ impl Mirror {
         self.builder.last_resorts()
     }
 
-    /// See [`ViewBuilder::shortfalls`].
-    pub const fn shortfalls(&self) -> &crate::view::ServiceShortfalls {
-        self.builder.shortfalls()
-    }
-
-    /// See [`ViewBuilder::vanished`].
-    pub const fn vanished(&self) -> &crate::view::VanishedServices {
-        self.builder.vanished()
-    }
-
-    /// See [`ViewBuilder::lost_primaries`].
-    pub const fn lost_primaries(&self) -> &crate::view::LostPrimaries {
-        self.builder.lost_primaries()
-    }
-
-    /// See [`ViewBuilder::outages`].
-    pub const fn outages(&self) -> &crate::view::OutageOrigins {
-        self.builder.outages()
+    /// See [`ViewBuilder::losses`].
+    pub const fn losses(&self) -> &crate::view::LossLedger {
+        self.builder.losses()
     }
 
     /// Sets the keys that the agent has failed to save.

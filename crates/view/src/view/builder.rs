@@ -7,19 +7,19 @@
 mod agents;
 mod census;
 mod checks;
-mod crashes;
 mod health;
 mod instances;
 mod known;
 pub(super) mod late_crashes;
+mod losses;
 mod nodes;
 mod observations;
 mod outages;
 mod protection;
+mod removals;
 mod turnover;
 mod unhealthy;
 mod values;
-mod vanished;
 mod withdrawal_limit;
 mod writers;
 
@@ -36,7 +36,6 @@ use crate::model::{
 pub(super) use agents::AgentState;
 use arc_swap::ArcSwap;
 use known::OwnerState;
-pub use outages::{OutageOrigin, OutageOrigins};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -56,9 +55,11 @@ pub struct ViewBuilder {
     hosts: census::HostCounts,
     /// The members that have failed.
     failed: BTreeSet<Folded>,
-    /// `None` if vanished services are ignored.
-    removals: Option<vanished::InstanceRemovals>,
-    outages: outages::OutageMemory,
+    /// `None` if losses are ignored.
+    removals: Option<removals::InstanceRemovals>,
+    /// The services whose outage has an origin from an earlier run. It stands until the catalog is complete, because half of a
+    /// service can look like anything.
+    restored_outages: BTreeSet<Folded>,
     shared: Arc<ArcSwap<View>>,
     wake: watch::Sender<u64>,
     catalog_state: watch::Sender<CatalogState>,
@@ -96,8 +97,8 @@ impl ViewBuilder {
             limit: WithdrawalLimit::default(),
             hosts: census::HostCounts::default(),
             failed: BTreeSet::new(),
-            outages: outages::OutageMemory::default(),
-            removals: Some(vanished::InstanceRemovals::default()),
+            restored_outages: BTreeSet::new(),
+            removals: Some(removals::InstanceRemovals::default()),
             shared,
             wake,
             catalog_state,
@@ -375,7 +376,7 @@ impl ViewBuilder {
         let published = self.shared.load_full();
         self.update_vetoes(&published);
         let recounted = self.update_verdicts(&published);
-        self.update_vanished(&recounted, &published);
+        self.update_losses(&recounted, &published);
         self.update_health(recounted, &published);
         self.update_downtime(&published);
         self.update_census();

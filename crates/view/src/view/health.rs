@@ -6,17 +6,11 @@
 //! `health_agrees_with_lookups_after_random_changes` compares the result with real lookups.
 
 use super::table::{Check, Folded, Instance, Node};
-use super::{InstanceVerdict, ServiceShortfall, View};
+use super::{InstanceVerdict, LossLedger, ServiceLosses, VanishedService, View, folded};
 use crate::model::{
     CrashReport, Health, HealthReport, InstanceCause, ReturnedCounts, ServiceHealth, Usability, WriterReport,
 };
-use imbl::OrdMap;
 
-/// How long a service counts as vanished, in milliseconds. That is long enough to page somebody, and short enough that a retired
-/// service needs no cleanup.
-pub const VANISHED_FOR_MS: u64 = 3_600_000;
-/// The number of vanished services, and of lost primaries. It is what one node can register by default. Further ones replace the oldest.
-pub(super) const VANISHED_MAX: usize = 50_000;
 /// The first word of the reason with which `docs/autoscaling.md` drains a host that is about to be deleted. Apart from that word,
 /// peers see the same events as for the reboot of a drained host.
 const SCALE_IN_REASON: &str = "scale-in";
@@ -80,14 +74,14 @@ impl VerdictCounts {
         &mut self.above_zero[position]
     }
 
-    pub(super) fn lowest_priority(&self) -> Option<u16> {
+    fn lowest_priority(&self) -> Option<u16> {
         if self.zero.registered > 0 { Some(0) } else { Some(self.above_zero.first()?.priority) }
     }
 
     /// Where priorities differ, the lowest marks the primaries. If all instances have one priority above 0, they are standbys.
-    fn primaries(&self, lost_priority: Option<u16>) -> PriorityCount {
-        match (lost_priority, &self.above_zero[..]) {
-            (Some(priority), _) => PriorityCount { priority, ..PriorityCount::default() },
+    fn primaries(&self, losses: Option<&ServiceLosses>) -> PriorityCount {
+        match (losses.and_then(|losses| losses.primary), &self.above_zero[..]) {
+            (Some(lost), _) => PriorityCount { priority: lost.priority, ..PriorityCount::default() },
             (None, [lowest, _, ..]) if self.zero.registered == 0 => *lowest,
             (None, _) => self.zero,
         }
@@ -125,59 +119,28 @@ impl VerdictCounts {
     }
 
     /// With a single writer, all other instances are expected to fail their check.
-    pub(super) fn health(
-        &self,
-        has_single_writer: bool,
-        lost_priority: Option<u16>,
-        shortfall: Option<&ServiceShortfall>,
-    ) -> ServiceHealth {
-        let (crashed, settled) =
-            shortfall.map_or((0, 0), |known| (known.reports().len(), known.settled.len() as u32));
+    pub(super) fn health(&self, has_single_writer: bool, losses: Option<&ServiceLosses>) -> ServiceHealth {
+        let has_crashes = losses.is_some_and(|losses| losses.crashes.are_pressing());
+        let retired = losses.map_or(0, |losses| losses.crashes.retired() as u32);
         let problems = self.sum(|cause| {
             cause.is_problem() && (!has_single_writer || cause.usability() == Usability::Usable)
         });
-        let retired = if has_single_writer { 0 } else { settled.min(self.of(InstanceCause::Critical)) };
+        let retired = if has_single_writer { 0 } else { retired.min(self.of(InstanceCause::Critical)) };
         match self.with(Usability::Usable) {
             _ if self.of(InstanceCause::Conflict) > 0 => ServiceHealth::Conflict,
             0 if self.with(Usability::LastResort) > 0 => ServiceHealth::LastResort,
             0 => ServiceHealth::Unavailable,
-            _ if self.primaries(lost_priority).usable == 0 => ServiceHealth::Standby,
-            _ if crashed > 0 || problems > retired => ServiceHealth::Degraded,
+            _ if self.primaries(losses).usable == 0 => ServiceHealth::Standby,
+            _ if has_crashes || problems > retired => ServiceHealth::Degraded,
             _ => ServiceHealth::Healthy,
         }
     }
 }
 
-/// A service that has lost its last instance without a deregistration.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VanishedService {
-    /// The name, as its last instance spelled it.
-    pub name: String,
-    /// When this agent noticed, in milliseconds since 1970.
-    pub since_unix_ms: u64,
-    /// What happened to the last instance.
-    pub reason: String,
-}
-
-/// The vanished services by their lower-case names. A clone shares its memory until they change.
-pub type VanishedServices = OrdMap<Folded, VanishedService>;
-
-/// A service's last primary, which is gone without a deregistration. Its priority is lower than any that is registered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LostPrimary {
-    /// Its priority.
-    pub priority: u16,
-    /// When this agent noticed, in milliseconds since 1970.
-    pub since_unix_ms: u64,
-}
-
-/// The lost primaries by the lower-case names of their services. A clone shares its memory until they change.
-pub type LostPrimaries = OrdMap<Folded, LostPrimary>;
-
 impl View {
     /// `None` if this agent has seen none since it started. It outlasts the writer's host, because its server may too.
     fn last_writer(&self, service: &str) -> Option<&WriterReport> {
-        self.last_writers.get(&*super::folded(service))
+        self.last_writers.get(&*folded(service))
     }
 
     /// Call this while the service is available.
@@ -204,48 +167,59 @@ impl View {
         self.last_writers.insert(Folded::clone(service), writer);
     }
 
-    pub(super) fn lost_priority(&self, service: &str) -> Option<u16> {
-        self.lost_primaries.get(&*super::folded(service)).map(|lost| lost.priority)
+    /// `None` if the service has no instance.
+    pub(super) fn lowest_priority(&self, service: &str) -> Option<u16> {
+        self.service(service)?.verdicts.lowest_priority()
+    }
+
+    /// What the services have lost.
+    pub const fn losses(&self) -> &LossLedger {
+        &self.losses
+    }
+
+    pub(super) fn losses_of(&self, service: &str) -> Option<&ServiceLosses> {
+        self.losses.get(&folded(service))
+    }
+
+    /// The time of the service's latest loss, in milliseconds since 1970.
+    pub fn last_loss_ms(&self, service: &str) -> Option<u64> {
+        self.losses_of(service)?.times_ms().max()
+    }
+
+    pub(super) fn vanished(&self, service: &str) -> Option<&VanishedService> {
+        self.losses_of(service)?.vanished.as_ref()
     }
 
     /// The health of a service, and since when it has had it. `None` if the service neither exists nor has vanished.
     pub fn health(&self, service: &str) -> Option<(ServiceHealth, u64)> {
         match self.service(service) {
             Some(service) => Some((service.health, service.health_since_ms)),
-            None => {
-                Some((ServiceHealth::Vanished, self.vanished.get(&*super::folded(service))?.since_unix_ms))
-            }
+            None => Some((ServiceHealth::Vanished, self.vanished(service)?.since_unix_ms)),
         }
     }
 
     /// The lower-case name and the health of each service, with the vanished ones last.
     pub fn healths(&self) -> impl Iterator<Item = (&Folded, ServiceHealth)> {
-        let vanished = self.vanished.keys().map(|name| (name, ServiceHealth::Vanished));
+        let vanished = self.losses.vanished().map(|(name, _)| (name, ServiceHealth::Vanished));
         self.services.iter().map(|(name, service)| (name, service.health)).chain(vanished)
-    }
-
-    /// The services that have vanished.
-    pub const fn vanished(&self) -> &VanishedServices {
-        &self.vanished
     }
 
     /// [`Self::health`] with its reason.
     pub fn health_report(&self, name: &str) -> Option<HealthReport> {
         let (health, since_unix_ms) = self.health(name)?;
-        let shortfall = self.shortfalls.get(&*super::folded(name));
-        let crashes = shortfall.map(|known| known.reports()).unwrap_or_default();
-        let unnamed =
-            |service: &VerdictCounts| shortfall.map_or(0, |known| known.unnamed(service.established));
+        let crashed = self.losses_of(name).map(|losses| &losses.crashes);
+        let crashes = crashed.map(|crashed| crashed.reports()).unwrap_or_default();
+        let (unnamed, _) = crashed.and_then(|crashed| crashed.unnamed).unwrap_or_default();
         let returned = self.returned_counts(name);
         let (service, reason, counts) = match self.service(name) {
             Some(service) => (
                 service.name.to_string(),
                 self.explain_health(name, health, &service.verdicts, &returned)
-                    + &crash_clauses(&crashes, unnamed(&service.verdicts)),
+                    + &crash_clauses(&crashes, unnamed),
                 service.verdicts.clone(),
             ),
             None => {
-                let vanished = self.vanished.get(&*super::folded(name))?;
+                let vanished = self.vanished(name)?;
                 (vanished.name.clone(), vanished.reason.clone(), VerdictCounts::default())
             }
         };
@@ -363,8 +337,7 @@ impl View {
                 format!("callers get only instances that hang or that nobody can check: {counts}")
             }
             ServiceHealth::Standby => {
-                let PriorityCount { priority, registered, .. } =
-                    verdicts.primaries(self.lost_priority(service));
+                let PriorityCount { priority, registered, .. } = verdicts.primaries(self.losses_of(service));
                 let state = if registered == 0 { "registered" } else { "usable" };
                 format!(
                     "no instance with priority {priority} is {state}: {counts}{}",
@@ -384,11 +357,12 @@ fn crash_clauses(crashes: &[CrashReport], unnamed: usize) -> String {
     let (earlier, named) = crashes.split_at(crashes.len().saturating_sub(NAMED_MAX));
     let clause = |CrashReport { node, id, cause, .. }: &CrashReport| format!("{id} on {node} {cause}");
     let mut clauses: Vec<String> = named.iter().map(clause).collect();
-    clauses.extend((!earlier.is_empty()).then(|| format!("and {} more", earlier.len() + unnamed)));
-    if clauses.is_empty() {
-        String::new()
-    } else {
-        format!("; {} crashed: {}", crashes.len() + unnamed, clauses.join(", "))
+    let (all, further) = (crashes.len() + unnamed, earlier.len() + unnamed);
+    clauses.extend((further > 0).then(|| format!("and {further} more")));
+    match (all, named.len()) {
+        (0, _) => String::new(),
+        (_, 0) => format!("; {all} crashed"),
+        _ => format!("; {all} crashed: {}", clauses.join(", ")),
     }
 }
 

@@ -29,7 +29,6 @@
 //! [`View::values_revision`] tells whether they changed.
 
 mod builder;
-mod crashes;
 mod downtime;
 mod events;
 mod gone;
@@ -40,6 +39,7 @@ mod keyed;
 mod linked;
 mod log;
 mod lookup;
+mod losses;
 pub mod metrics;
 mod preference;
 mod protection;
@@ -56,11 +56,9 @@ mod values;
 mod verdict;
 mod zones;
 
-pub use builder::{LastResorts, OutageOrigin, OutageOrigins, ViewBuilder, WITHDRAW_MAX};
-pub use crashes::{ServiceShortfall, ServiceShortfalls};
+pub use builder::{LastResorts, ViewBuilder, WITHDRAW_MAX};
 pub use downtime::ServiceDowntime;
 pub use events::{EventName, Observation, ObservationScope, ReplacedRecord};
-pub use health::{LostPrimaries, LostPrimary, VANISHED_FOR_MS, VanishedService, VanishedServices};
 pub use index::{INDEX_STEP, index_after};
 pub use key_status::{KeyStatus, KeyWarning};
 pub use keyed::{ById, ByPlace, Checks, IdSet, PlaceSet};
@@ -71,6 +69,10 @@ pub(crate) use lookup::writer::EXPORTED_PREFIX;
 pub use lookup::{
     AddressFamily, ClusterFailover, FoundInstance, InstanceAddress, InstanceFilter, KeptLookup,
     LookupConcession, LookupRequest, LookupResult,
+};
+pub use losses::{
+    CrashState, InstanceCrash, LossLedger, LostPrimary, OutageOrigin, ServiceCrashes, ServiceLosses,
+    VanishedService,
 };
 pub use metrics::Exposition;
 pub use preference::{InstanceRank, PreferenceScope, PreferenceSettings, ZoneCallers};
@@ -220,9 +222,7 @@ pub struct View {
     checks: usize,
     nodes_gone: Gone,
     services_gone: Gone,
-    vanished: VanishedServices,
-    lost_primaries: LostPrimaries,
-    shortfalls: ServiceShortfalls,
+    losses: LossLedger,
     downtime: downtime::DowntimeLedger,
     /// For each service with a single writer, as long as it exists or counts as vanished.
     last_writers: imbl::OrdMap<table::Folded, crate::model::WriterReport>,
@@ -281,9 +281,7 @@ impl View {
             checks: 0,
             nodes_gone: Gone::new(seed),
             services_gone: Gone::new(seed),
-            vanished: VanishedServices::default(),
-            shortfalls: ServiceShortfalls::default(),
-            lost_primaries: LostPrimaries::default(),
+            losses: LossLedger::default(),
             downtime: downtime::DowntimeLedger::default(),
             last_writers: imbl::OrdMap::new(),
             nodes_index: seed,

@@ -33,7 +33,12 @@ impl RoutedInstance {
         let has_writer = || {
             view.service(service).is_some_and(|known| known.single_writers > 0 && known.health.is_available())
         };
+        let is_retired = || {
+            view.losses_of(service)
+                .is_some_and(|losses| losses.crashes.is_retired(&found.instance.node, found.record.id))
+        };
         let cause = match found.verdict.cause {
+            Some(InstanceCause::Critical) if is_retired() => Some(InstanceCause::Retired),
             Some(InstanceCause::Critical) if has_writer() => Some(InstanceCause::NotWriter),
             cause => cause,
         };
@@ -116,8 +121,8 @@ impl View {
             let names = self.services.keys().chain(earlier.services.keys());
             let reranked = names.filter(|name| self.ranks_index(name) != earlier.ranks_index(name));
             // A service can appear and vanish between two views.
-            let vanished = self.vanished.keys().chain(earlier.vanished.keys());
-            let vanished = vanished.filter(|name| self.vanished.get(*name) != earlier.vanished.get(*name));
+            let changed = self.losses.changed_since(&earlier.losses);
+            let vanished = changed.filter(|name| self.vanished(name) != earlier.vanished(name));
             reranked.chain(vanished).cloned().collect()
         })
     }

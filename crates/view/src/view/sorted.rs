@@ -56,6 +56,12 @@ impl<T, O> Clone for Sorted<T, O> {
     }
 }
 
+impl<T: Clone, O: Order<T>> Default for Sorted<T, O> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl<T: Clone, O: Order<T>> Sorted<T, O> {
     pub(super) fn new() -> Self {
         Self { root: SortedTree::Leaf(Arc::from([])), len: 0, order: PhantomData }

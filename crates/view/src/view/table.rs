@@ -7,9 +7,10 @@ use super::builder::AgentState;
 use super::health::VerdictCounts;
 use super::keyed::{Checks, IdSet, PlaceSet};
 use super::lookup::evidence::Substitutes;
+use crate::model::phrases::TTL_EXPIRED;
 use crate::model::{
-    ALL_INSTANCES_KEY, CheckId, CheckRecord, CheckStatus, Health, InstanceCause, Member, NodeKey, NodeRecord,
-    PackedCheck, PackedService, SINGLE_WRITER_KEY, ServiceHealth, ServiceName,
+    ALL_INSTANCES_KEY, CheckId, CheckRecord, CheckStatus, Health, InstanceCause, LISTENER_CHECK_PREFIX,
+    Member, NodeKey, NodeRecord, PackedCheck, PackedService, SINGLE_WRITER_KEY, ServiceHealth, ServiceName,
 };
 use imbl::OrdMap;
 use std::sync::Arc;
@@ -68,6 +69,23 @@ impl Check {
         Health::of_check(self.record.id(), self.record.status())
     }
 
+    /// Whether its heartbeats have stopped. Other kinds of checks can have any output, because their servers write it.
+    pub(super) fn has_expired(&self) -> bool {
+        if self.record.status() != CheckStatus::Critical {
+            return false;
+        }
+        let record = self.record.read();
+        record.kind == "ttl" && record.output.starts_with(TTL_EXPIRED)
+    }
+
+    /// Whether it has been critical ever since it was added.
+    fn has_never_passed(&self) -> bool {
+        self.health() == Health::Critical
+            && self.create_index == self.modify_index
+            && !self.is_veto()
+            && !self.record.id().starts_with(LISTENER_CHECK_PREFIX)
+    }
+
     /// Creates a `serfHealth` check.
     pub(super) fn serf(status: CheckStatus, output: &str, create_index: u64, modify_index: u64) -> Self {
         let id = CheckId::new(SERF_HEALTH).expect("the id is short and printable");
@@ -91,6 +109,13 @@ pub struct Instance {
     pub create_index: u64,
     /// Index of its last visible change, without its checks.
     pub modify_index: u64,
+}
+
+impl Instance {
+    /// Whether it has got through its start, and still sends its heartbeats. Only such an instance can crash or replace a crash.
+    pub(super) fn is_established(&self) -> bool {
+        !self.checks.values().any(|check| check.has_never_passed() || check.has_expired())
+    }
 }
 
 /// Replaces the `serfHealth` check for one instance while the agent of its node does not answer.

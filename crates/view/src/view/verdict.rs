@@ -74,8 +74,10 @@ impl InstanceVerdict {
         };
         let barred_by = barring_cause(node, instance, caller);
         let own_checks_pass = || instance.checks.values().all(|check| check.health() == Health::Passing);
+        let cannot_be_held = held_for.is_some() && barred_by.is_some();
+        let worst = if cannot_be_held { health.max(Health::Critical) } else { health };
         // The order of precedence.
-        let cause = match health {
+        let cause = match worst {
             Health::Maintenance => Some(InstanceCause::Maintenance),
             Health::Critical if instance.is_in_conflict() => Some(InstanceCause::Conflict),
             Health::Critical if node.is_gone => Some(InstanceCause::HostGone),

@@ -4,9 +4,9 @@ use super::testing::{World, key, member, service_record};
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use shoal_protocol::model::{
-    ALL_INSTANCES_KEY, CheckId, CheckRecord, CheckStatus, Generation, Member, MemberStatus, NamedPort,
-    NodeId, NodeKey, NodeName, NodeRecord, PRIORITY_KEY, PackedCheck, PackedService, SINGLE_WRITER_KEY,
-    ServiceLocality, Silence, TaggedAddress, Version, Weights,
+    ALL_INSTANCES_KEY, CheckId, CheckRecord, CheckStatus, Generation, Member, MemberStatus, NODE_MAINTENANCE,
+    NamedPort, NodeId, NodeKey, NodeName, NodeRecord, PRIORITY_KEY, PackedCheck, PackedService,
+    SINGLE_WRITER_KEY, ServiceLocality, Silence, TaggedAddress, Version, Weights,
 };
 use shoal_view::view::{LinkedCluster, PreferenceSettings, ViewBuilder, ZoneCallers};
 use std::fmt;
@@ -36,6 +36,9 @@ pub(super) struct ModelHost {
     pub(super) number: u8,
     pub(super) location: Location,
     pub(super) state: HostState,
+    /// A check of the node has a warning.
+    pub(super) warns: bool,
+    pub(super) is_drained: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +67,7 @@ pub(super) struct ModelInstance {
     pub(super) location: Option<Location>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct ModelCluster {
     /// In the local cluster, the first is the agent's.
     pub(super) hosts: Vec<ModelHost>,
@@ -116,7 +119,13 @@ impl ModelHost {
                 ],
             ),
         };
-        Self { number, location: Location::draw(rng), state }
+        Self {
+            number,
+            location: Location::draw(rng),
+            state,
+            warns: rng.random_bool(0.3),
+            is_drained: rng.random_bool(0.05),
+        }
     }
 
     pub(super) fn name(self) -> String {
@@ -143,6 +152,14 @@ impl ModelHost {
         record.tags = tags.into_iter().filter(|(_, value)| !value.is_empty()).collect();
         builder.set_member(member);
         builder.set_node(key(&name), Some((Generation(1), Version(1), record)));
+        let status = if self.warns { CheckStatus::Warning } else { CheckStatus::Passing };
+        builder.put_check(
+            key(&name),
+            PackedCheck::new(&CheckRecord::new(CheckId::new("disk").unwrap(), None, status)),
+        );
+        let id = CheckId::new(NODE_MAINTENANCE).unwrap();
+        let drain = (Generation(1), Version(1), CheckRecord::new(id.clone(), None, CheckStatus::Critical));
+        builder.set_check(key(&name), &id, self.is_drained.then_some(drain));
     }
 }
 

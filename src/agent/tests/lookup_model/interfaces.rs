@@ -14,6 +14,7 @@ use crate::view::{ViewBuilder, ZoneCallers};
 use domain::base::iana::Rtype;
 use domain::base::{Message, MessageBuilder, Name};
 use domain::rdata::AllRecordData;
+use futures_util::StreamExt as _;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use serde_json::Value;
@@ -23,6 +24,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Runtime;
+use tower::ServiceExt as _;
 
 /// The instances of a response. Each is its port, with its weight if the interface has one, or its IP address.
 pub(super) type Shown = BTreeSet<String>;
@@ -205,6 +207,29 @@ impl ServingAgent {
         self.linked.publish();
     }
 
+    pub(super) fn get(&self, path: &str) -> Value {
+        self.runtime.block_on(self.agent.world().get(path)).json()
+    }
+
+    /// The instances in the first event of a stream with `?routing`.
+    pub(super) fn streamed(&self) -> Vec<Value> {
+        let response = self
+            .runtime
+            .block_on(self.agent.world().router.clone().oneshot(World::request(
+                "GET",
+                "/v1/shoal/watch?service=web&routing",
+                "",
+            )))
+            .unwrap();
+        let (mut body, mut text) = (response.into_body().into_data_stream(), Vec::new());
+        while !text.ends_with(b"\n\n") {
+            text.extend(self.runtime.block_on(body.next()).unwrap().unwrap());
+        }
+        let text = String::from_utf8(text).unwrap();
+        let snapshot: Value = serde_json::from_str(text.split_once("data: ").unwrap().1).unwrap();
+        snapshot["instances"].as_array().unwrap().clone()
+    }
+
     /// What a client has that follows the service, as soon as that `is_right`, or after ten seconds.
     pub(super) fn followed_until(&self, is_right: impl Fn(&Shown) -> bool) -> Shown {
         let current = || shown(self.follower.endpoints());
@@ -317,7 +342,16 @@ async fn health(
     }
     let is_usable =
         |entry: &&Value| entry["Checks"].as_array().unwrap().iter().all(|it| it["Status"] != "critical");
-    let used = entries.filter(|entry| listing != "stale" || is_usable(entry));
+    // consul-template selects by status again. Only a last resort may have a warning.
+    let passes = |entry: &&Value| {
+        let checks = entry["Checks"].as_array().unwrap();
+        checks[0]["Status"] == "warning" || checks.iter().all(|it| it["Status"] == "passing")
+    };
+    let used = entries.filter(|entry| match listing {
+        "stale" => is_usable(entry),
+        "passing" => passes(entry),
+        _ => true,
+    });
     used.map(|it| it["Service"]["Port"].to_string()).collect()
 }
 

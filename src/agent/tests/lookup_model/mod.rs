@@ -11,6 +11,7 @@
 mod catalog;
 mod interfaces;
 mod rule;
+mod screens;
 
 use crate::serve::api::testing;
 use catalog::ModelCatalog;

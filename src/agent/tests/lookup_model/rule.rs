@@ -97,8 +97,11 @@ pub(super) fn groups(catalog: &ModelCatalog, request: &ModelRequest) -> Vec<Grou
 }
 
 /// The section "A single writer": the instances that pass, if the service has the option.
-fn writers(cluster: &ModelCluster) -> Option<Instances<'_>> {
-    let passing = cluster.instances.iter().filter(|it| passes(it) && it.host.state != HostState::Failed);
+pub(super) fn writers(cluster: &ModelCluster) -> Option<Instances<'_>> {
+    let passing = cluster
+        .instances
+        .iter()
+        .filter(|it| passes_itself(it) && it.host.state != HostState::Failed && !it.host.is_drained);
     cluster.instances.iter().any(|it| it.asks_for_single_writer).then(|| passing.collect())
 }
 
@@ -118,10 +121,9 @@ fn usable<'a>(cluster: &'a ModelCluster, request: &ModelRequest) -> Instances<'a
     if let Some(writers) = writers(cluster) {
         return if writers.len() == 1 { writers.into_iter().filter(matches).collect() } else { Vec::new() };
     }
-    let working = cluster
-        .instances
-        .iter()
-        .filter(|it| it.status != CheckStatus::Critical && it.host.state != HostState::Failed);
+    let working = cluster.instances.iter().filter(|it| {
+        it.status != CheckStatus::Critical && it.host.state != HostState::Failed && !it.host.is_drained
+    });
     let (last_resorts, mut others): (Instances<'_>, Instances<'_>) =
         working.filter(matches).partition(|it| it.host.state == HostState::JustBack);
     others.retain(|it| passes(it) || !request.only_passing);
@@ -134,10 +136,26 @@ fn usable<'a>(cluster: &'a ModelCluster, request: &ModelRequest) -> Instances<'a
     others
 }
 
+/// The section "Warnings of a host": the cluster without those, if the request overlooks them.
+fn without_host_warnings(
+    cluster: &ModelCluster,
+    request: &ModelRequest,
+    has_standbys: bool,
+) -> Option<ModelCluster> {
+    let mut clean = cluster.clone();
+    clean.instances.iter_mut().for_each(|it| it.host.warns = false);
+    let best = |found: Instances<'_>| found.iter().map(|it| it.priority).min();
+    let passing = usable(&clean, request).into_iter().filter(|it| passes(it)).collect();
+    let fails_over =
+        has_standbys && best(passing).is_some_and(|primary| best(usable(cluster, request)) > Some(primary));
+    (request.only_passing && (fails_over || writers(cluster).is_some())).then_some(clean)
+}
+
 fn in_cluster(catalog: &ModelCatalog, cluster: &ModelCluster, request: &ModelRequest) -> Vec<Group> {
     let applies = !catalog.settings.is_off && !cluster.instances.iter().any(|it| it.asks_for_all);
     let is_whole = applies && !request.only_silence;
-    let mut found = usable(cluster, request);
+    let clean = without_host_warnings(cluster, request, applies);
+    let mut found = usable(clean.as_ref().unwrap_or(cluster), request);
     // Step 3.
     let lowest = found.iter().map(|it| it.priority).min();
     found.retain(|it| !applies || Some(it.priority) == lowest);
@@ -218,8 +236,12 @@ fn weighted(group: Instances<'_>, request: &ModelRequest) -> Group {
     group.into_iter().filter(|it| passes(it) || !skips_warnings).map(|it| (it.clone(), weight(it))).collect()
 }
 
-/// A last resort always has a warning.
 fn passes(instance: &ModelInstance) -> bool {
+    passes_itself(instance) && !instance.host.warns
+}
+
+/// A last resort always has a warning.
+fn passes_itself(instance: &ModelInstance) -> bool {
     instance.status == CheckStatus::Passing && instance.host.state != HostState::JustBack
 }
 
@@ -232,7 +254,7 @@ fn flaps(instance: &ModelInstance) -> bool {
 }
 
 /// Other members can check only ports at the host's own address.
-fn is_silent(instance: &ModelInstance) -> bool {
+pub(super) fn is_silent(instance: &ModelInstance) -> bool {
     match instance.host.state {
         HostState::Silent => true,
         HostState::AgentSilent => instance.address != AddressKind::OfHost,

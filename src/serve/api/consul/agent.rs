@@ -87,7 +87,7 @@ pub(crate) fn version(call: &Call) -> HandlerResult {
 /// unstable.
 pub(crate) fn host(call: &Call) -> HandlerResult {
     check_tenancy(&call.query, &call.headers)?;
-    let now_ns = call.app.wall_clock().as_nanosecond();
+    let now_ns = crate::serve::api::wall_clock().as_nanosecond();
     let answer = object!({
         "Memory": null,
         "CPU": null,

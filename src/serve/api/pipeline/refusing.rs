@@ -88,7 +88,7 @@ impl RequestSummary {
             service: service.unwrap_or_default(),
             status: status.as_u16(),
         };
-        app.refusals.add(source, &reason, app.unix_ms());
+        app.refusals.add(source, &reason, crate::node::clock::unix_millis());
     }
 
     /// `None` for the errors of normal operation: something does not exist, a holder has been replaced, or the catalog has

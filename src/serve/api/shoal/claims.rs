@@ -108,7 +108,7 @@ pub(crate) async fn claim_or_release(call: Call) -> HandlerResult {
 async fn claim(mut call: Call) -> HandlerResult {
     let (number, known) = call.named_holder()?;
     let body = call.body().await?;
-    let unix_us = u64::try_from(call.app.wall_clock().as_microsecond()).unwrap_or(0);
+    let unix_us = call.app.steady_unix_us();
     let claim = parse(number, &body, call.app.view.load().local(), unix_us)?;
     call.may_claim(&claim, known.as_ref())?;
     call.note_provider(claim.service.service.name.as_str(), true);

@@ -91,5 +91,5 @@ fn current_refusals(app: &crate::serve::api::App) -> Vec<RefusalEntry> {
             app.refusals.note_registered(service.name.as_str());
         }
     }
-    app.refusals.list(app.unix_ms())
+    app.refusals.list(crate::node::clock::unix_millis())
 }

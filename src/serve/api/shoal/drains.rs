@@ -2,6 +2,7 @@
 
 use crate::model::remote_drains::{DrainId, DrainState, ISSUED_MAX, RemoteDrain, TEXT_BYTES_MAX, is_derived};
 use crate::model::{Health, InstanceId, MemberStatus, NodeName, without_passwords};
+use crate::node::clock;
 use crate::node::request::Request;
 use crate::serve::api::access::Caller;
 use crate::serve::api::call::Call;
@@ -140,7 +141,7 @@ fn parse(call: &Call, view: &View) -> Result<RemoteDrain, Failure> {
         service,
         reason: text("reason", TEXT_BYTES_MAX)?,
         by,
-        since_unix_ms: call.app.unix_ms(),
+        since_unix_ms: clock::unix_millis(),
     })
 }
 
@@ -243,4 +244,41 @@ fn own_maintenance(node: &Node) -> Vec<Option<String>> {
         node.checks.values().chain(node.instances.values().flat_map(|instance| instance.checks.values()));
     let own = checks.filter(|check| check.health() == Health::Maintenance && !is_derived(&check.record));
     own.map(|check| check.record.service_id().map(str::to_owned)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{PackedService, ServiceRecord};
+    use crate::serve::api::testing::{World, key, service_record};
+
+    #[tokio::test]
+    async fn instance_on_loopback_replaces_only_another_one_on_loopback() {
+        for (drained, other, is_last) in [
+            ("", "", false),
+            ("", "127.0.0.1", true),
+            ("127.0.0.1", "127.0.0.1", false),
+            ("127.0.0.1", "", false),
+        ] {
+            let world = World::new();
+            for (node, number, address) in [("n2", 2, drained), ("n3", 3, other)] {
+                world.node(node, number, MemberStatus::Alive);
+                let record =
+                    ServiceRecord { address: address.to_owned(), ..service_record("a", "cache", &[], 80) };
+                world.edit(|builder| builder.put_service(key(node), PackedService::new(&record)));
+            }
+            let node = NodeName::new("n2").unwrap();
+            let drain = RemoteDrain {
+                node,
+                service: None,
+                reason: String::new(),
+                by: String::new(),
+                since_unix_ms: 0,
+            };
+
+            let objection = check_target(&drain, &world.context.view.load());
+
+            assert_eq!(objection.is_err(), is_last, "{drained:?} and {other:?}: {objection:?}");
+        }
+    }
 }

@@ -158,7 +158,7 @@ pub(crate) fn agent(call: &Call) -> HandlerResult {
     let up = call.app.started.elapsed();
     let values = values(&call.app, &view);
     let mut answer = MetricsJson {
-        timestamp: call.app.wall_clock().strftime("%Y-%m-%d %H:%M:%S +0000 UTC").to_string(),
+        timestamp: crate::serve::api::wall_clock().strftime("%Y-%m-%d %H:%M:%S +0000 UTC").to_string(),
         gauges: Vec::new(),
         points: [],
         counters: Vec::new(),

@@ -1,6 +1,7 @@
 //! `shoal/services`: the health of each service, with its reason. `shoal/dismiss` ends the reports about lost instances.
 
 use crate::model::{ServiceHealth, ValueKey};
+use crate::node::clock;
 use crate::node::request::Request;
 use crate::serve::api::call::Call;
 use crate::serve::api::call::exchange::refused;
@@ -32,7 +33,9 @@ pub(crate) async fn dismiss(call: &Call) -> HandlerResult {
     let _turn = call.app.within_timeout(call.app.drain_turn.lock()).await?;
     let view = call.app.view.load();
     let known = view.value(call.app.info.node.as_str(), DISMISSALS_KEY).map(crate::view::Value::bytes);
-    let list = dismissals::with(known.unwrap_or_default(), service, call.app.unix_ms());
+    // The clock may have been set back since the loss.
+    let at_ms = clock::unix_millis().max(view.last_loss_ms(service).unwrap_or(0));
+    let list = dismissals::with(known.unwrap_or_default(), service, at_ms);
     let key = ValueKey::new(DISMISSALS_KEY).expect("the key is valid");
     call.ask(|reply| Request::SetValue(key, Some(list.into()), reply)).await?.map_err(refused)?;
     Ok(done())

@@ -146,7 +146,7 @@ impl SegmentWriter {
                 self.size() > history_max / SNAPSHOT_SHARE
             })
         });
-        for service in view.vanished().keys() {
+        for (service, _) in view.losses().vanished() {
             if self.size() <= history_max / SNAPSHOT_SHARE {
                 self.push_health(service, self.last_ms);
             }

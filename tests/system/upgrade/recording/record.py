@@ -35,10 +35,7 @@ FORMER_NAME = "web-0"
 CLUSTER = "prod"
 # A migration whose deadline has passed.
 MIGRATION = 'former_cluster = "staging"\nformer_until = "2020-03-01T18:00:00Z"\n'
-OUTAGE_FILES = (
-    *("members", "catalog", "reserve", "remote-drains"),
-    *("vanished", "lost-primaries", "outages", "crashes", "listeners"),
-)
+OUTAGE_FILES = ("members", "catalog", "reserve", "remote-drains", "losses", "listeners")
 # More than a keyring remembers, so only `key-history` knows that the key in `keys` was retired.
 FURTHER_REMOVALS = 13
 # No test machine has a server at this port.
@@ -165,9 +162,9 @@ def record_outage(sandbox: Sandbox, directory: Path) -> None:
         agent.put("/v1/agent/service/register", {"Name": "exited", "Port": EXITED_PORT})
         poll("the listener is saved", lambda: b"exited" in (agent.data / "listeners").read_bytes())
     poll("the exit is noticed", lambda: not agent.instances("exited"))
-    # This drain follows the outage. Only `outages` distinguishes it from a drain that caused one.
+    # This drain follows the outage. Only `losses` distinguishes it from a drain that caused one.
     agent.put("/v1/agent/service/register", {"Name": "broken", "Check": {"TTL": registrations.NEVER}})
-    poll("the outage is saved", (agent.data / "outages").exists)
+    poll("the outage is saved", (agent.data / "losses").exists)
     agent.put("/v1/agent/service/maintenance/broken?enable=true&reason=repair")
     check = {"TTL": registrations.NEVER, "Status": "passing", "Notes": "replication ✓"}
     for peer in (primary, standby):
@@ -186,8 +183,8 @@ def record_outage(sandbox: Sandbox, directory: Path) -> None:
     poll("its instance arrives", lambda: agent.get("/v1/health/service/cache"))
     poll("both priorities arrive", lambda: len(agent.get("/v1/health/service/queue")) == 2)
     passer_by.stop(signal.SIGTERM)
-    poll("its service has vanished", (agent.data / "vanished").exists)
-    poll("its primary is lost", (agent.data / "lost-primaries").exists)
+    poll("its service has vanished", lambda: b"left the cluster" in (agent.data / "losses").read_bytes())
+    poll("its primary is lost", lambda: b"queue" in (agent.data / "losses").read_bytes())
     for node in ("absent-1", "absent-2"):
         agent.cli("maintenance", "on", "--node", node, "--force", "--reason", "replaced ✓")
     agent.put("/v1/shoal/drains/absent-3?force&service=db&user=alice")
@@ -210,7 +207,7 @@ def record_outage(sandbox: Sandbox, directory: Path) -> None:
     poll("the deletion arrives", lambda: len(instances()) == 2)
     standby.put("/v1/agent/check/update/service:db", {"Status": "critical", "Output": "lagging"})
     poll("the catalog is saved", lambda: b"lagging" in (agent.data / "catalog").read_bytes())
-    poll("the planned outage is saved", lambda: b"drained" in (agent.data / "outages").read_bytes())
+    poll("the planned outage is saved", lambda: b"drained" in (agent.data / "losses").read_bytes())
     status = agent.get("/v1/shoal/status")
     answers = {
         "node": NODE,
@@ -241,7 +238,7 @@ def crash_worker(sandbox: Sandbox, observer: Agent, survivor: Agent, victim: Age
     sandbox.spawn("worker", "shoal", "run", "--socket", victim.socket, "worker", "--", *command)
     poll("both workers pass", lambda: len(observer.instances("worker")) == 2)
     (sandbox.home / "crash").touch()
-    poll("the crash is saved", (observer.data / "crashes").exists)
+    poll("the crash is saved", lambda: b"exited with status 3" in (observer.data / "losses").read_bytes())
 
 
 def record_rendered(sandbox: Sandbox, directory: Path) -> None:

@@ -91,7 +91,7 @@ impl ViewBuilder {
     /// goes back; failures that follow begin at that time. Also applies what the wall clock alone does to the health of services.
     pub fn expire_held(&mut self, now_ms: u64) {
         self.find_gone_hosts();
-        self.expire_vanished();
+        self.expire_losses();
         for name in self.limit.expire(now_ms) {
             if self.next.nodes.contains_key(&*name) {
                 self.refresh_substitutes(&name);

@@ -6,8 +6,6 @@ use crate::view::health::VerdictCounts;
 use crate::view::table::{Folded, Instance, MemberView, Node};
 use crate::view::touched::Touched;
 use crate::view::{View, folded};
-use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -46,25 +44,18 @@ impl ViewBuilder {
         let mut names = Vec::new();
         for (name, verdicts) in changed {
             let Some(service) = self.next.services.get_mut(&name).map(Arc::make_mut) else { continue };
-            let lowest = verdicts.lowest_priority();
             service.verdicts = verdicts;
-            if self.next.lost_priority(&name) >= lowest {
-                self.forget_lost_primary(&name);
-            }
             names.push(name);
         }
         names
     }
 
-    /// Updates the health of these services, and of those whose lost primary or shortfall has changed.
+    /// Updates the health of these services, and of those whose losses have changed.
     pub(super) fn update_health(&mut self, mut names: Vec<Folded>, published: &View) {
-        names.extend(changed_names(&published.lost_primaries, &self.next.lost_primaries));
-        names.extend(changed_names(&published.shortfalls, &self.next.shortfalls));
+        names.extend(self.next.losses.changed_since(&published.losses).cloned());
         for name in names {
-            let lost_priority = self.next.lost_priority(&name);
-            let shortfall = self.next.shortfalls.get(&name).map(|shortfall| &**shortfall);
             let Some(service) = self.next.services.get_mut(&name).map(Arc::make_mut) else { continue };
-            let health = service.verdicts.health(service.single_writers > 0, lost_priority, shortfall);
+            let health = service.verdicts.health(service.single_writers > 0, self.next.losses.get(&name));
             let unchanged = published.service(&name).filter(|before| before.health == health);
             let since_ms = unchanged.map_or(self.unix_ms, |before| before.health_since_ms);
             (service.health, service.health_since_ms) = (health, since_ms);
@@ -111,17 +102,6 @@ impl ViewBuilder {
             self.dirty = true;
         }
     }
-}
-
-fn changed_names<T: PartialEq>(
-    old: &OrdMap<Folded, T>,
-    new: &OrdMap<Folded, T>,
-) -> impl Iterator<Item = Folded> {
-    old.diff(new).map(|item| {
-        let (DiffItem::Add(name, _) | DiffItem::Remove(name, _) | DiffItem::Update { new: (name, _), .. }) =
-            item;
-        Folded::clone(name)
-    })
 }
 
 /// The instances of `node` that may have another verdict in the `other` version of that node.

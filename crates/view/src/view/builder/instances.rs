@@ -45,7 +45,6 @@ impl ViewBuilder {
         let folded = fold(record.name());
         if !self.next.services.contains_key(&*folded) {
             let mark = self.next.services_gone.take(&folded);
-            self.forget_vanished(&folded);
             let service = Service::new(service_name(&record), mark.sequence);
             self.next.services.insert(folded.clone(), Arc::new(service));
         }

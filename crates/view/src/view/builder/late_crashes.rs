@@ -2,7 +2,7 @@
 //!
 //! A deletion can overtake the list. In a large incident that is the rule, because the list then exceeds a datagram and is pulled.
 
-use super::vanished::RemovedInstance;
+use super::removals::RemovedInstance;
 use crate::model::{CrashCause, NodeKey};
 use crate::view::table::Folded;
 use std::collections::BTreeMap;

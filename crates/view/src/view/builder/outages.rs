@@ -2,56 +2,16 @@
 //!
 //! An outage is planned if a drain took away the last usable instance, and only while every instance is in maintenance. What began
 //! the outage cannot be read from the catalog afterwards: a drained host that is off looks like a dead host that somebody has
-//! drained. So the builder remembers each outage's origin, and the agent saves it. An agent that has not seen an outage begin, and
+//! drained. So each outage's origin is saved with the losses of its service. An agent that has not seen an outage begin, and
 //! has no saved origin, assumes a drain if every instance is in maintenance.
 
 use super::ViewBuilder;
-use crate::view::View;
 use crate::view::downtime::OutageCause;
 use crate::view::table::Folded;
 use crate::view::touched::Touched;
-use imbl::OrdMap;
-use std::collections::BTreeSet;
-
-/// What began an outage.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OutageOrigin {
-    /// A drain of the last usable instance.
-    Drain,
-    /// Anything else, including a scale-in.
-    Loss,
-}
-
-/// The services that are in an outage, by their lower-case names. A clone shares its memory until they change.
-pub type OutageOrigins = OrdMap<Folded, OutageOrigin>;
-
-#[derive(Debug, Default)]
-pub(super) struct OutageMemory {
-    origins: OutageOrigins,
-    /// The origins from an earlier run. They stand until the catalog is complete, because half of a service can look like anything.
-    restored: BTreeSet<Folded>,
-}
-
-impl OutageMemory {
-    fn end(&mut self, name: &str) {
-        // Removing an absent key could copy the map, which would then be saved again.
-        if self.origins.contains_key(name) {
-            self.origins.remove(name);
-        }
-    }
-}
+use crate::view::{OutageOrigin, ServiceLosses, View};
 
 impl ViewBuilder {
-    /// Keeps the origins that an earlier run has saved.
-    pub fn restore_outages(&mut self, origins: OutageOrigins) {
-        self.outages = OutageMemory { restored: origins.keys().cloned().collect(), origins };
-    }
-
-    /// The origins of the present outages.
-    pub const fn outages(&self) -> &OutageOrigins {
-        &self.outages.origins
-    }
-
     /// Call this when the health of the touched services is up to date.
     pub(super) fn update_downtime(&mut self, published: &View) {
         let touched = self.touched.iter().filter_map(|touched| match touched {
@@ -60,13 +20,13 @@ impl ViewBuilder {
         });
         let is_guess = !published.catalog_state().is_ready();
         for name in touched.collect::<Vec<_>>() {
-            if !self.outages.restored.contains(&name) {
+            if !self.restored_outages.contains(&name) {
                 self.update_origin(&name, is_guess, published);
             }
             self.update_cause(&name);
         }
         if self.next.catalog_state().is_confirmed() {
-            for name in std::mem::take(&mut self.outages.restored) {
+            for name in std::mem::take(&mut self.restored_outages) {
                 self.update_origin(&name, false, published);
                 self.update_cause(&name);
             }
@@ -75,11 +35,11 @@ impl ViewBuilder {
 
     /// With `is_guess`, the catalog is still arriving, so the order of its changes means nothing.
     fn update_origin(&mut self, name: &Folded, is_guess: bool, published: &View) {
-        let known = self.outages.origins.get(name).copied();
+        let known = self.origin_of(name);
         let before = published.service(name);
         let is_drain = match self.next.service(name) {
-            Some(service) if service.health.is_available() => return self.outages.end(name),
-            None if !self.next.vanished.contains_key(name) => return self.outages.end(name),
+            Some(service) if service.health.is_available() => return self.set_origin(name, None),
+            None if self.next.vanished(name).is_none() => return self.set_origin(name, None),
             None => {
                 known == Some(OutageOrigin::Drain)
                     && before.is_none_or(|before| before.verdicts.are_all_drained())
@@ -92,18 +52,25 @@ impl ViewBuilder {
                 (None, None) => service.verdicts.are_all_drained(),
             },
         };
-        let origin = if is_drain { OutageOrigin::Drain } else { OutageOrigin::Loss };
-        if known != Some(origin) {
-            self.outages.origins.insert(Folded::clone(name), origin);
+        self.set_origin(name, Some(if is_drain { OutageOrigin::Drain } else { OutageOrigin::Loss }));
+    }
+
+    fn origin_of(&self, name: &str) -> Option<OutageOrigin> {
+        self.next.losses.get(name)?.origin
+    }
+
+    fn set_origin(&mut self, name: &Folded, origin: Option<OutageOrigin>) {
+        if self.origin_of(name) != origin {
+            self.next.losses.set(name, ServiceLosses { origin, ..self.next.losses.copy_of(name) });
         }
     }
 
     fn update_cause(&mut self, name: &Folded) {
-        let origin = self.outages.origins.get(name).copied();
-        let View { services, vanished, downtime, last_writers, .. } = &mut self.next;
+        let (origin, has_vanished) = (self.origin_of(name), self.next.vanished(name).is_some());
+        let View { services, downtime, last_writers, .. } = &mut self.next;
         let service = services.get(name);
         match service {
-            None if !vanished.contains_key(name) => {
+            None if !has_vanished => {
                 downtime.remove(name);
                 last_writers.remove(name);
             }

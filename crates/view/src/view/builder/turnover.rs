@@ -5,6 +5,7 @@
 //! any clean-up, as it kills Python. A signal handler in each client could tell more, but a Python handler does not run during a
 //! C call, so the process would survive SIGTERM.
 
+use crate::view::losses::EndKind;
 use crate::view::table::{Folded, Instance};
 use std::collections::BTreeMap;
 
@@ -32,16 +33,6 @@ struct InstanceStart {
     first_id: Option<String>,
 }
 
-/// How a newer instance has taken the place of an older one.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Handover {
-    /// Both ran side by side.
-    Deployment,
-    /// The old one had gone already. That can be a deployment, or a supervisor's restart on another port. Repeated restarts are a
-    /// crash loop, which is counted under the ID of their first instance.
-    Restart { first_id: String },
-}
-
 /// How the instances of one service on one host have changed within [`OVERLAP_MS`].
 #[derive(Debug, Default)]
 struct HostTurnover {
@@ -64,7 +55,7 @@ impl HostTurnover {
         withdrawn_ms: Option<u64>,
         is_ready: impl Fn(&str) -> bool,
         now_ms: u64,
-    ) -> Option<Handover> {
+    ) -> Option<EndKind> {
         let own = self.starts.remove(id);
         let is_recent = |start: &InstanceStart| start.at_ms.abs_diff(now_ms) < OVERLAP_MS;
         let gone_ms = withdrawn_ms.unwrap_or(now_ms.saturating_sub(USUAL_TTL_MS));
@@ -83,11 +74,11 @@ impl HostTurnover {
         };
         successor.is_spare = false;
         if withdrawn_ms.is_none_or(|at| at >= successor.at_ms + WITHDRAWAL_DELAY_MS) {
-            return Some(Handover::Deployment);
+            return Some(EndKind::Replaced { restart_of: None });
         }
         let first_id = own.and_then(|own| own.first_id).unwrap_or_else(|| id.to_owned());
         successor.first_id = Some(first_id.clone());
-        Some(Handover::Restart { first_id })
+        Some(EndKind::Replaced { restart_of: Some(first_id) })
     }
 }
 
@@ -127,7 +118,7 @@ impl RecentTurnover {
         withdrawn_ms: Option<u64>,
         is_ready: impl Fn(&str) -> bool,
         now_ms: u64,
-    ) -> Option<Handover> {
+    ) -> Option<EndKind> {
         self.at(service, instance, now_ms)?.hand_over(instance.record.id(), withdrawn_ms, is_ready, now_ms)
     }
 

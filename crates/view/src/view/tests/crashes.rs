@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::model::phrases::TTL_EXPIRED;
-use crate::model::{CrashCause, CrashReport, NODE_MAINTENANCE, ServiceHealth};
-use crate::view::crashes::CRASHES_MAX;
+use crate::model::{CatalogState, CrashCause, CrashReport, NODE_MAINTENANCE, ServiceHealth};
+use crate::view::losses::LOSSES_MAX;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -33,7 +33,8 @@ impl Shop {
     }
 
     fn report(&mut self, node: &str, id: &str, status: CheckStatus, output: &str) {
-        self.world.check(node, check_record(id, Some(id), status, output));
+        let check = check_record(id, Some(id), status, output);
+        self.world.check(node, CheckRecord { kind: "ttl".to_owned(), ..check });
         self.world.publish();
     }
 
@@ -67,6 +68,26 @@ impl Shop {
 
     fn expire(&mut self, node: &str, id: &str) {
         self.report(node, id, CheckStatus::Critical, TTL_EXPIRED);
+    }
+
+    /// A new run of the agent, which has the saved losses before it gets the catalog.
+    fn restart(&mut self) {
+        let (earlier, mut world) = (self.world.publish(), World::new());
+        world.builder.set_clock(self.now_ms);
+        world.builder.restore_losses(earlier.losses().clone());
+        world.builder.set_catalog_state(CatalogState::Pulling, Vec::new());
+        for node in earlier.nodes() {
+            let name = node.record.name.as_str();
+            world.builder.set_member(member(name, MemberStatus::Alive));
+            world.builder.set_node(node.key, versioned(node_record(name, "r1")));
+            for instance in node.instances.values() {
+                instance.checks.values().for_each(|check| world.check(name, check.record.unpack()));
+                world.service(name, instance.record.unpack());
+            }
+            world.publish();
+        }
+        world.builder.set_catalog_state(CatalogState::Complete, Vec::new());
+        self.world = world;
     }
 
     fn dismiss(&mut self) {
@@ -130,6 +151,7 @@ fn crash_loop_degrades_its_service_even_while_the_instance_runs() {
         shop.crash("n2", "web");
         shop.start("n2", "web");
         shop.wait_s(20);
+        shop.restart();
         assert_eq!(shop.crashed().len(), expected);
     }
     shop.wait_s(300);
@@ -158,36 +180,69 @@ fn killed_holder_counts_until_it_is_replaced_dismissed_or_deregistered() {
 }
 
 #[test]
-fn number_of_named_crashes_is_limited_but_all_are_counted() {
+fn output_of_another_kind_of_check_is_no_crash() {
+    let mut shop = Shop::with(&["n1", "n2"]);
+    let check = |status, output| CheckRecord {
+        kind: "http".to_owned(),
+        ..check_record("page", Some("web"), status, output)
+    };
+    shop.world.check("n2", check(CheckStatus::Passing, ""));
+    shop.world.publish();
+
+    shop.world.check("n2", check(CheckStatus::Critical, TTL_EXPIRED));
+
+    assert_eq!(shop.world.publish().health_report("web").unwrap().crashes, []);
+}
+
+#[test]
+fn crashes_and_crash_loops_of_a_large_service_are_all_named() {
     let mut shop = Shop::with(&["n1"]);
-    let ids: Vec<String> = (0..CRASHES_MAX + 6).map(|id| id.to_string()).collect();
-    ids.iter().for_each(|id| shop.start("n2", id));
+    let ids: Vec<String> = (0..5_000).map(|id| id.to_string()).collect();
+    let start_all = |shop: &mut Shop| {
+        ids.iter().for_each(|id| shop.world.service("n2", service_record(id, "web", &[], 80)))
+    };
+    start_all(&mut shop);
+    shop.wait_s(0);
     shop.wait_s(600);
 
-    ids.iter().for_each(|id| shop.crash("n2", id));
-
-    assert_eq!(shop.crashed().len(), CRASHES_MAX);
-    let reason = shop.world.publish().health_report("web").unwrap().reason;
-    assert!(reason.contains(&format!("; {} crashed", ids.len())), "{reason}");
-    ids.iter().for_each(|id| shop.start("n2", id));
-    assert_eq!(shop.crashed(), ["n2"], "so many crashes can hide a loop");
+    for looping in [0, 0, ids.len()] {
+        for id in &ids {
+            shop.world.builder.remove_crashed(key("n2"), &InstanceId::new(id).unwrap(), FAILED);
+        }
+        assert_eq!(shop.crashed().len(), ids.len());
+        start_all(&mut shop);
+        assert_eq!(shop.crashed().len(), looping);
+    }
     shop.wait_s(300);
     assert_eq!(shop.crashed(), [""; 0]);
 }
 
 #[test]
-fn crashes_of_all_services_together_are_limited() {
+fn losses_are_limited_but_the_largest_incident_is_still_counted() {
     let mut shop = Shop::with(&["n1", "n2"]);
-    let crash =
-        CrashReport { node: "n3".to_owned(), id: String::new(), cause: String::new(), since_unix_ms: 1 };
-    let full =
-        Arc::new(ServiceShortfall { needed: 1_000, crashes: vec![crash; 1_000], ..Default::default() });
-    let shortfalls = (0..200).map(|n| (Folded::from(n.to_string()), Arc::clone(&full)));
-    shop.world.builder.restore_shortfalls(shortfalls.collect());
+    shop.world.service("n1", service_record("big", "big", &[], 80));
+    let mut losses = ServiceLosses::default();
+    losses.crashes.needed = 1 + LOSSES_MAX as u32;
+    for id in (0..LOSSES_MAX).map(|n| n.to_string()) {
+        let report = CrashReport { node: "n3".to_owned(), id, cause: "failed".to_owned(), since_unix_ms: 1 };
+        losses.crashes.push(InstanceCrash { report, state: CrashState::Open, recent_ms: Vec::new() });
+    }
+    let mut ledger = LossLedger::default();
+    ledger.set(&fold("big"), losses);
+    shop.world.builder.restore_losses(ledger);
 
     shop.crash("n2", "web");
 
-    assert_eq!((shop.crashed(), shop.world.builder.shortfalls().len()), (vec!["n2".to_owned()], 198));
+    assert_eq!(shop.crashed(), ["n2"]);
+    assert!(shop.world.builder.losses().size() < LOSSES_MAX);
+    for expected in [LOSSES_MAX, LOSSES_MAX - 1] {
+        let reason = shop.world.publish().health_report("big").unwrap().reason;
+        assert!(reason.contains(&format!("; {expected} crashed")), "{reason}");
+        shop.world.service("n4", service_record("big", "big", &[], 80));
+    }
+    shop.dismiss();
+    shop.world.publish();
+    assert_eq!(shop.world.builder.losses().size(), 0);
 }
 
 /// Of the services from `s0` on.
@@ -455,6 +510,9 @@ fn each_crash_needs_one_new_instance_whatever_else_happens() {
             }
             if open == 0 {
                 stopped.clear();
+            }
+            if rng.random_ratio(1, 4) {
+                shop.restart();
             }
             assert_eq!(shop.crashed().len(), open, "seed {seed}: {log:?}");
         }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::model::{CatalogState, CrashCause, PRIORITY_KEY, SINGLE_WRITER_KEY, ServiceHealth, Silence};
 use crate::view::builder::late_crashes::UNEXPLAINED_MAX;
-use crate::view::health::VANISHED_MAX;
+use crate::view::losses::LOSSES_MAX;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use std::time::Duration;
@@ -340,10 +340,13 @@ fn only_a_deregistration_ends_a_service_at_once() {
 #[test]
 fn number_of_vanished_services_is_limited() {
     let mut world = World::with_nodes(&NODES);
-    let lost = |n: usize| VanishedService { name: n.to_string(), since_unix_ms: 0, reason: String::new() };
-    world.builder.restore_vanished((1_000..VANISHED_MAX).map(lost));
-    let primary = LostPrimary { priority: 0, since_unix_ms: 0 };
-    world.builder.restore_lost_primaries((1_000..VANISHED_MAX).map(|n| (n.to_string().into(), primary)));
+    let mut ledger = LossLedger::default();
+    for name in (1_000..LOSSES_MAX / 2).map(|n| n.to_string()) {
+        let vanished = Some(VanishedService { name: name.clone(), since_unix_ms: 0, reason: String::new() });
+        let primary = Some(LostPrimary { priority: 0, since_unix_ms: 0 });
+        ledger.set(&fold(&name), ServiceLosses { vanished, primary, ..ServiceLosses::default() });
+    }
+    world.builder.restore_losses(ledger);
     (0..1_000).for_each(|n| world.service("n2", service_record(&n.to_string(), &n.to_string(), &[], 80)));
     world.service("n3", service_record("a", "web", &[], 80));
     for (at_ms, node) in [(1, "n2"), (2, "n3")] {
@@ -352,9 +355,9 @@ fn number_of_vanished_services_is_limited() {
         world.builder.set_member(member(node, MemberStatus::Left));
     }
     let view = world.publish();
-    let kept = VANISHED_MAX - VANISHED_MAX / 100;
-    assert_eq!((view.vanished().len(), view.health("web")), (kept, Some((ServiceHealth::Vanished, 2))));
-    assert_eq!((view.lost_primaries.len(), view.lost_priority("web")), (kept, Some(0)));
+    let kept = LOSSES_MAX - LOSSES_MAX / 100;
+    assert_eq!((view.losses().size(), view.health("web")), (kept, Some((ServiceHealth::Vanished, 2))));
+    assert_eq!(view.losses_of("web").unwrap().primary.map(|lost| lost.priority), Some(0));
     assert!((0..1_000).all(|n| view.health(&n.to_string()).is_some()), "only the oldest are forgotten");
 }
 
@@ -382,9 +385,9 @@ fn late_crash_list_explains_only_the_latest_removals() {
         world.no_service("n2", &name);
     }
     world.builder.note_late_crashes(key("n3"), &|_| Some(CrashCause::Unknown));
-    assert!(world.publish().vanished().is_empty());
+    assert!(world.publish().losses().vanished().next().is_none());
     world.builder.note_late_crashes(key("n2"), &|id| (id != "69").then_some(CrashCause::Unknown));
-    assert_eq!(world.publish().vanished().len(), UNEXPLAINED_MAX - 1);
+    assert_eq!(world.publish().losses().vanished().count(), UNEXPLAINED_MAX - 1);
     assert_eq!(
         report(&mut world, "68").unwrap(),
         "vanished: n2 lost the last instance, because its process failed"

@@ -40,7 +40,7 @@ impl HostFacts {
 /// A new run, which receives the catalog host by host.
 fn restarted(earlier: &World, hosts: &[HostFacts]) -> World {
     let mut world = World::with_nodes(&NODES);
-    world.builder.restore_outages(earlier.builder.outages().clone());
+    world.builder.restore_losses(earlier.builder.losses().clone());
     world.builder.set_catalog_state(CatalogState::Pulling, Vec::new());
     for (node, facts) in NODES.iter().zip(hosts) {
         world.publish();

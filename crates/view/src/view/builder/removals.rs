@@ -1,29 +1,19 @@
-//! Remembers the services that have lost their last instance, or their last primary, without a deregistration.
-//!
-//! Without that memory, a service whose only host is shut down would look like one that never existed, and the best standby
-//! would look like the primary. The same causes tell which removals are [crashes](super::crashes).
+//! Tells why instances are gone, and which removals are [losses](crate::view::losses) of their services.
 
 use super::ViewBuilder;
-use super::crashes::{EndKind, InstanceEnd};
 use super::late_crashes::UnexplainedRemovals;
 use super::turnover::RecentTurnover;
 use crate::model::{
     CrashCause, Generation, Health, InstanceId, LISTENER_CHECK_PREFIX, MemberStatus, NodeKey, NodeName,
 };
-use crate::view::health::{
-    LostPrimaries, LostPrimary, VANISHED_FOR_MS, VANISHED_MAX, VanishedService, VanishedServices,
-};
+use crate::view::losses::{EndKind, InstanceEnd};
 use crate::view::table::{Check, Folded, Instance, fold};
-use crate::view::touched::Touched;
 use crate::view::{CallerPlace, EventName, InstanceVerdict, View};
-use imbl::OrdMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// This agent may have learned that much later than the owner that a check was critical.
 const REMOVAL_SLACK: Duration = Duration::from_secs(5);
-/// Another agent may have noticed a loss that much later than the one on which it was dismissed.
-const DISMISSAL_SLACK_MS: u64 = 2_000;
 /// The table of an agent that has restarted arrives within this time. A later removal has only missed its deletion.
 const NEW_RUN_MS: u64 = 10 * 60_000;
 
@@ -79,42 +69,22 @@ pub(super) struct InstanceRemovals {
     turnover: RecentTurnover,
 }
 
-/// The oldest of `losses`, if there are too many. They are a hundredth more than the excess, so that the search is rare.
-fn oldest_beyond_limit<T: Clone>(losses: &OrdMap<Folded, T>, since_ms: fn(&T) -> u64) -> Vec<Folded> {
-    if losses.len() <= VANISHED_MAX {
-        return Vec::new();
-    }
-    let mut by_age: Vec<(u64, &Folded)> = losses.iter().map(|(name, loss)| (since_ms(loss), name)).collect();
-    let (oldest, ..) = by_age.select_nth_unstable(losses.len() - VANISHED_MAX + VANISHED_MAX / 100);
-    oldest.iter().map(|(_, name)| Folded::clone(name)).collect()
+/// What a removal means for a service that it leaves without a primary.
+pub(super) enum RemovalOutcome {
+    /// With this priority.
+    LostPrimary(u16),
+    Vanished {
+        name: String,
+        reason: String,
+    },
+    /// Its last instance was removed on purpose.
+    Retired,
 }
 
 impl ViewBuilder {
-    /// Makes the builder forget services at once. The view of a linked cluster cannot tell why an instance is gone.
-    pub(crate) fn ignore_vanished(&mut self) {
+    /// Makes the builder record no losses. The view of a linked cluster cannot tell why an instance is gone.
+    pub(crate) fn ignore_losses(&mut self) {
         self.removals = None;
-    }
-
-    /// Keeps the lost primaries of an earlier run, by the lower-case names of their services.
-    pub fn restore_lost_primaries(&mut self, primaries: impl IntoIterator<Item = (Folded, LostPrimary)>) {
-        self.next.lost_primaries.extend(primaries.into_iter().take(VANISHED_MAX));
-    }
-
-    /// The lost primaries of the next view.
-    pub const fn lost_primaries(&self) -> &LostPrimaries {
-        &self.next.lost_primaries
-    }
-
-    /// Keeps the vanished services of an earlier run.
-    pub fn restore_vanished(&mut self, services: impl IntoIterator<Item = VanishedService>) {
-        let services = services.into_iter().take(VANISHED_MAX);
-        self.next.vanished = services.map(|service| (fold(&service.name), service)).collect();
-        self.touched.extend(self.next.vanished.keys().cloned().map(Touched::Service));
-    }
-
-    /// The vanished services of the next view.
-    pub const fn vanished(&self) -> &VanishedServices {
-        &self.next.vanished
     }
 
     /// Like [`Self::remove_service`], for an instance that the table of this `generation` has no deletion of.
@@ -180,15 +150,6 @@ impl ViewBuilder {
         }
     }
 
-    /// Forgets what each service had lost by the time at which it was dismissed.
-    pub(crate) fn dismiss(&mut self, dismissed_ms: &dyn Fn(&str) -> Option<u64>) {
-        let is_over = |service: &str, since_ms: u64| {
-            dismissed_ms(service).is_some_and(|at| since_ms <= at.saturating_add(DISMISSAL_SLACK_MS))
-        };
-        self.end_crashes(is_over);
-        self.end_losses(is_over);
-    }
-
     pub(super) fn note_addition(&mut self, owner: NodeKey, service: &Folded, instance: &Instance) {
         let Some(removals) = &mut self.removals else { return };
         // A crash list that names this ID later is about this instance.
@@ -206,7 +167,7 @@ impl ViewBuilder {
         let Some(removals) = self.removals.as_mut().filter(|_| self.next.catalog_state().is_ready()) else {
             return;
         };
-        let replaces_crash = self.next.shortfalls.get(service).is_some_and(|known| !known.crashes.is_empty());
+        let replaces_crash = self.next.losses.get(service).is_some_and(|losses| losses.crashes.open() > 0);
         removals.turnover.note_started(service, instance, replaces_crash, self.unix_ms);
     }
 
@@ -229,8 +190,8 @@ impl ViewBuilder {
         let withdrawn_ms = listener.and_then(|check| self.next.trouble_since(node, check));
         let handover =
             removals.turnover.note_expired(&service, instance, withdrawn_ms, is_ready, self.unix_ms);
-        let kind = if let Some(handover) = handover {
-            EndKind::Replaced(handover)
+        let kind = if let Some(replaced) = handover {
+            replaced
         } else if node.instance_health(instance) == Health::Maintenance {
             EndKind::Stop
         } else {
@@ -262,52 +223,41 @@ impl ViewBuilder {
         });
     }
 
-    /// Call this when a service gets its first instance.
-    pub(super) fn forget_vanished(&mut self, service: &Folded) {
-        if self.next.vanished.contains_key(service) {
-            self.next.vanished.remove(service);
-            self.touched.insert(Touched::Service(Folded::clone(service)));
-            self.stamp();
-        }
-    }
-
-    /// Call this when the verdicts of the services are up to date.
-    pub(super) fn update_vanished(&mut self, recounted: &[Folded], published: &View) {
-        let Some(mut removals) = self.removals.take() else { return };
-        let mut ends = std::mem::take(&mut removals.expired);
+    /// Judges the removals since `published`. Call this when the verdicts of the services are up to date.
+    pub(super) fn take_removals(
+        &mut self,
+        published: &View,
+    ) -> (Vec<(Folded, RemovalOutcome)>, Vec<InstanceEnd>) {
+        let Some(mut removals) = self.removals.take() else { return Default::default() };
+        let (mut outcomes, mut ends) = (Vec::new(), std::mem::take(&mut removals.expired));
         for removed in std::mem::take(&mut removals.pending) {
             let loss = self.loss_of(&removed, published);
             ends.extend(self.end_of(&removed, loss));
-            let remaining = self.next.services.get(&removed.service);
-            let is_gone = removed.was_last && remaining.is_none();
-            let lowest = remaining.and_then(|service| service.verdicts.lowest_priority());
-            if lowest.is_some_and(|lowest| lowest <= removed.instance.record.priority()) {
-                if loss.is_none() {
-                    removals.unexplained.add(removed, false, self.unix_ms);
+            let (lowest, priority) =
+                (self.next.lowest_priority(&removed.service), removed.instance.record.priority());
+            let was_last_primary = lowest.is_none_or(|lowest| lowest > priority);
+            let was_last = removed.was_last && lowest.is_none();
+            let mut note = |outcome| outcomes.push((Folded::clone(&removed.service), outcome));
+            let Some(loss) = loss else {
+                if was_last {
+                    note(RemovalOutcome::Retired);
                 }
+                removals.unexplained.add(removed, was_last_primary, self.unix_ms);
                 continue;
+            };
+            if was_last_primary {
+                note(RemovalOutcome::LostPrimary(priority));
             }
-            if let Some(loss) = loss {
-                self.add_lost_primary(&removed);
-                if is_gone {
-                    self.add_vanished(&removed, loss);
-                }
-                continue;
+            if was_last {
+                let name = removed.instance.record.name().to_owned();
+                note(RemovalOutcome::Vanished {
+                    name,
+                    reason: format!("{} {}", removed.node, loss.describe()),
+                });
             }
-            if is_gone {
-                self.forget_vanished(&removed.service);
-                self.forget_lost_primary(&removed.service);
-            }
-            removals.unexplained.add(removed, true, self.unix_ms);
-        }
-        for name in oldest_beyond_limit(&self.next.vanished, |service| service.since_unix_ms) {
-            self.forget_vanished(&name);
-        }
-        for name in oldest_beyond_limit(&self.next.lost_primaries, |lost| lost.since_unix_ms) {
-            self.forget_lost_primary(&name);
         }
         self.removals = Some(removals);
-        self.update_shortfalls(ends, recounted, published);
+        (outcomes, ends)
     }
 
     /// What a removal means for the number of instances that its service needs.
@@ -344,32 +294,6 @@ impl ViewBuilder {
         })
     }
 
-    fn add_vanished(&mut self, last: &RemovedInstance, loss: InstanceLoss) {
-        let service = VanishedService {
-            name: last.instance.record.name().to_owned(),
-            since_unix_ms: self.unix_ms,
-            reason: format!("{} {}", last.node, loss.describe()),
-        };
-        self.next.vanished.insert(last.service.clone(), service);
-        self.touched.insert(Touched::Service(last.service.clone()));
-        self.stamp();
-    }
-
-    fn add_lost_primary(&mut self, removed: &RemovedInstance) {
-        let priority = removed.instance.record.priority();
-        if self.next.lost_primaries.get(&removed.service).is_some_and(|lost| lost.priority < priority) {
-            return;
-        }
-        let lost = LostPrimary { priority, since_unix_ms: self.unix_ms };
-        self.next.lost_primaries.insert(removed.service.clone(), lost);
-    }
-
-    pub(super) fn forget_lost_primary(&mut self, service: &Folded) {
-        if self.next.lost_primaries.contains_key(service) {
-            self.next.lost_primaries.remove(service);
-        }
-    }
-
     /// `None` if the instance was removed on purpose.
     fn loss_of(&self, removed: &RemovedInstance, published: &View) -> Option<InstanceLoss> {
         let name = &**removed.instance.node;
@@ -386,28 +310,10 @@ impl ViewBuilder {
         }
     }
 
-    pub(super) fn expire_vanished(&mut self) {
-        let now = self.unix_ms;
-        // The clock may have been set back.
-        let is_over = |_: &str, since_unix_ms: u64| since_unix_ms.abs_diff(now) >= VANISHED_FOR_MS;
-        self.end_crashes(is_over);
-        self.end_losses(is_over);
+    pub(super) fn expire_removals(&mut self) {
         if let Some(removals) = &mut self.removals {
-            removals.turnover.expire(now);
-            removals.unexplained.expire(now);
-        }
-    }
-
-    fn end_losses(&mut self, is_over: impl Fn(&str, u64) -> bool) {
-        for (name, lost) in &self.next.lost_primaries.clone() {
-            if is_over(name, lost.since_unix_ms) {
-                self.forget_lost_primary(name);
-                self.dirty = true;
-            }
-        }
-        let over = self.next.vanished.iter().filter(|(name, service)| is_over(name, service.since_unix_ms));
-        for name in over.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            self.forget_vanished(&name);
+            removals.turnover.expire(self.unix_ms);
+            removals.unexplained.expire(self.unix_ms);
         }
     }
 }

@@ -1,0 +1,152 @@
+//! The [cache](super::caches) `losses`, which keeps the health of services as it is across a restart.
+//!
+//! Each row is the JSON of one service's [`SavedLosses`]. So a later version can add a field, and this one can still read the file.
+//! Releases up to 0.7.0 wrote four files instead. They are read for good, and removed once `losses` has their content.
+
+use super::caches::{CacheFile, CachedRows, read};
+use crate::model::CrashReport;
+use crate::view::{
+    CrashState, Folded, InstanceCrash, LossLedger, LostPrimary, OutageOrigin, ServiceLosses, VanishedService,
+    fold,
+};
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+use tokio::runtime::Handle;
+
+/// The names of the fields are stored.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct SavedLosses {
+    service: String,
+    /// The spelling of the name, the time and the reason.
+    vanished: Option<(String, u64, String)>,
+    /// The time and the priority.
+    primary: Option<(u64, u16)>,
+    /// Absent unless the service is in an outage.
+    began_with_drain: Option<bool>,
+    needed: u32,
+    stops: Vec<(Folded, usize)>,
+    unnamed: Option<(usize, u64)>,
+    crashes: Vec<SavedCrash>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SavedCrash {
+    #[serde(flatten)]
+    report: CrashReport,
+    #[serde(with = "SavedCrashState")]
+    state: CrashState,
+    recent_ms: Vec<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "CrashState", rename_all = "snake_case")]
+enum SavedCrashState {
+    Open,
+    Retired,
+    Closed,
+}
+
+const fn origin_of(began_with_drain: bool) -> OutageOrigin {
+    if began_with_drain { OutageOrigin::Drain } else { OutageOrigin::Loss }
+}
+
+impl SavedLosses {
+    fn new(service: &str, ServiceLosses { vanished, primary, crashes, origin }: &ServiceLosses) -> Self {
+        let saved = |InstanceCrash { report, state, recent_ms }| SavedCrash { report, state, recent_ms };
+        Self {
+            service: service.to_owned(),
+            vanished: vanished.clone().map(|lost| (lost.name, lost.since_unix_ms, lost.reason)),
+            primary: primary.map(|lost| (lost.since_unix_ms, lost.priority)),
+            began_with_drain: origin.map(|origin| origin == OutageOrigin::Drain),
+            needed: crashes.needed,
+            stops: crashes.stops.clone(),
+            unnamed: crashes.unnamed,
+            crashes: crashes.instances().cloned().map(saved).collect(),
+        }
+    }
+
+    /// Replaces what `ledger` has of the service, as far as this record has anything.
+    fn add_to(self, ledger: &mut LossLedger) {
+        let service = fold(&self.service);
+        let mut losses = ledger.copy_of(&service);
+        if let Some((name, since_unix_ms, reason)) = self.vanished {
+            losses.vanished = Some(VanishedService { name, since_unix_ms, reason });
+        }
+        if let Some((since_unix_ms, priority)) = self.primary {
+            losses.primary = Some(LostPrimary { priority, since_unix_ms });
+        }
+        losses.origin = self.began_with_drain.map(origin_of).or(losses.origin);
+        if !self.crashes.is_empty() || self.unnamed.is_some() {
+            let crashes = &mut losses.crashes;
+            *crashes = Default::default();
+            (crashes.needed, crashes.stops, crashes.unnamed) = (self.needed, self.stops, self.unnamed);
+            for SavedCrash { report, state, recent_ms } in self.crashes {
+                crashes.push(InstanceCrash { report, state, recent_ms });
+            }
+        }
+        ledger.set(&service, losses);
+    }
+}
+
+impl CachedRows for LossLedger {
+    const FILE: &str = "losses";
+    const REPLACES: &[&str] = &["vanished", "lost-primaries", "outages", "crashes"];
+    type Row = String;
+
+    fn from_rows(rows: Vec<String>) -> Self {
+        let mut ledger = Self::default();
+        let saved = rows.iter().filter_map(|row| serde_json::from_str::<SavedLosses>(row).ok());
+        saved.for_each(|losses| losses.add_to(&mut ledger));
+        ledger
+    }
+
+    fn to_rows(&self) -> Vec<String> {
+        let row = |losses| serde_json::to_string(&losses).expect("it has only texts, numbers and lists");
+        self.iter().map(|(service, losses)| row(SavedLosses::new(service, losses))).collect()
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        Self::is_same(self, other)
+    }
+}
+
+/// Opens `losses`, and adds the files of earlier releases. If both exist, those are the newer ones, from a rollback.
+pub(in crate::node) fn open_losses(dir: &Path, cluster: &str, runtime: &Handle) -> CacheFile<LossLedger> {
+    let file = CacheFile::open(dir, cluster, runtime);
+    let mut ledger = file.content();
+    read_earlier_files(dir, cluster).into_iter().for_each(|losses| losses.add_to(&mut ledger));
+    file.follow(&ledger);
+    file
+}
+
+fn read_earlier_files(dir: &Path, cluster: &str) -> Vec<SavedLosses> {
+    /// A node, an ID, a cause and a time.
+    type CrashRows = Vec<(String, String, String, u64)>;
+    let mut all = Vec::new();
+    let of = |service: String| SavedLosses { service, ..SavedLosses::default() };
+    for (name, at_ms, reason) in read::<(String, u64, String)>(&dir.join("vanished"), cluster) {
+        all.push(SavedLosses { vanished: Some((name.clone(), at_ms, reason)), ..of(name) });
+    }
+    for (service, at_ms, priority) in read(&dir.join("lost-primaries"), cluster) {
+        all.push(SavedLosses { primary: Some((at_ms, priority)), ..of(service) });
+    }
+    for (service, is_drain) in read(&dir.join("outages"), cluster) {
+        all.push(SavedLosses { began_with_drain: Some(is_drain), ..of(service) });
+    }
+    for (service, needed, [open, retired]) in
+        read::<(String, u32, [CrashRows; 2])>(&dir.join("crashes"), cluster)
+    {
+        let with_state = |rows: CrashRows, state| {
+            rows.into_iter().map(move |(node, id, cause, since_unix_ms)| SavedCrash {
+                report: CrashReport { node, id, cause, since_unix_ms },
+                state,
+                recent_ms: Vec::new(),
+            })
+        };
+        let crashes =
+            with_state(retired, CrashState::Retired).chain(with_state(open, CrashState::Open)).collect();
+        all.push(SavedLosses { needed, crashes, ..of(service) });
+    }
+    all
+}
