@@ -42,9 +42,9 @@ export function causesOf(store) {
   for (const member of store.members.values()) {
     if (store.gone.has(member.key)) continue;
     const bad = nodeChecks(store, member.name).filter(({ status }) => status !== "passing");
-    if (store.isDrained(member.name) && member.status !== "left") {
-      const word = member.status === "alive" ? "maintenance" : "down in maintenance";
-      causes.push({ node: member.name, status: "maintenance", word, text: reason(store.drainReason(member.name)), on: 0 });
+    const state = store.stateOf(member);
+    if (state.status === "maintenance") {
+      causes.push({ node: member.name, ...state, text: reason(store.drainReason(member.name)), on: 0 });
       continue;
     }
     if (member.silent && !member.restarting && member.status !== "failed" && member.status !== "left") {

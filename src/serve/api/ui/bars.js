@@ -74,6 +74,7 @@ function lookupState({ past, gap }) {
   // Versions before 0.4.0 recorded no health.
   const health = HEALTHS.get(past.health ?? "") ?? { words: "", status: returned.length > 0 ? "passing" : "critical" };
   let kind = past.health === "standby" ? "standby" : health.status;
+  if (past.instances.length > 0 && past.instances.every(({ status }) => status === "maintenance")) kind = "maintenance";
   if (gap && returned.length > 0) kind = "unknown";
   const names = returned.length > NAMES_MAX ? plural(returned.length, "instance") : returned.map(({ id, node }) => `${id} on ${node}`).join(", ");
   const label = [past.health !== "healthy" && health.words, names].filter(Boolean).join(": ") || "nothing";

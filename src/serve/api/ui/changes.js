@@ -29,12 +29,19 @@ export function readMap(raw) {
   return new Map(Object.entries(raw ?? {}));
 }
 
-/** Reads a check in Consul's format or in Shoal's own. */
+export const NODE_DRAIN = "_node_maintenance";
+
+/** Whether a check is the one that `shoal run` keeps critical until its command is ready. */
+export function isStartCheck(id) {
+  return id?.startsWith("_start:") ?? false;
+}
+
+/** Reads a check in Consul's format or in Shoal's own. Both report maintenance as critical. */
 export function readCheck(raw) {
   return {
     id: String(raw.id ?? raw.CheckID ?? ""),
     name: (raw.id ?? raw.CheckID) === "serfHealth" ? "Membership" : String(raw.name ?? raw.Name ?? ""),
-    status: String(raw.status ?? raw.Status ?? ""),
+    status: (raw.type ?? raw.Type) === "maintenance" ? "maintenance" : String(raw.status ?? raw.Status ?? ""),
     output: String(raw.output ?? raw.Output ?? ""),
     notes: String(raw.notes ?? raw.Notes ?? ""),
     type: String(raw.type ?? raw.Type ?? ""),
@@ -101,12 +108,23 @@ export function eventTone(name, status) {
   return /^service-/.test(name) && status ? tone(status) : (EVENT_TONES[name] ?? tone(status));
 }
 
-/** Returns a line for the list of events, or `null` if another change already says the same. The agent names the event. */
-export function describe(change) {
+/** The words for an event that maintenance explains. */
+export function plannedText(name, text) {
+  return name === "member-failed" ? "is down in maintenance" : `${text} during maintenance`;
+}
+
+/**
+ * Returns a line for the list of events, or `null` if another change already says the same. The agent names the event.
+ * `isDrained` says whether the node was in maintenance at the time.
+ */
+export function describe(change, isDrained) {
   const { event: name, check, instance, member } = change;
   const isImplied = name === "check-of-agent" || name === "instance-node-updated" || (name === "check-added" && check.status === "passing");
   if (isImplied) return null;
   const said = { text: change.text, tone: eventTone(name, (check ?? instance ?? member)?.status) };
+  if (isDrained && member && ["warn", "bad"].includes(said.tone)) Object.assign(said, { text: plannedText(name, said.text), tone: "quiet" });
+  const isStarting = (check ? [check] : (instance?.checks ?? [])).map(readCheck).some(({ id, status }) => isStartCheck(id) && status === "critical");
+  if (isStarting && !change.previous && name !== "instance-health") said.tone = "quiet";
   const event = { index: change.index, at: change.at_unix_ms, node: change.node, name, service: null, count: 1, group: null, ...said };
   if (check) {
     const why = name === "maintenance-on" ? check.notes : change.kind === "check-removed" ? "" : check.output;
@@ -117,7 +135,7 @@ export function describe(change) {
   const ofInstance = { ...event, kind: "service", subject: instance.service.ID, ids: [instance.service.ID], service: instance.service.Service };
   if (name === "instance-deregistered" && change.reason === "crashed") return { ...ofInstance, text: "crashed", tone: "bad" };
   // When a host fails, all its instances change at the same time and with the same text.
-  const text = name === "instance-registered" ? `registered, ${instance.status}` : said.text;
+  const text = name === "instance-registered" ? `registered, ${isStarting ? "starting" : instance.status}` : said.text;
   return { ...ofInstance, text, group: `${change.node}\u0000${text}` };
 }
 

@@ -33,6 +33,9 @@ const COLUMNS = [
 /** A section that is hidden while there is no drain. It polls between `open` and `close`. */
 export class RemoteDrains {
   #store;
+  #onChange;
+  /** @type {RemoteDrain[]} */
+  #drains = [];
   /** @type {number | undefined} */
   #timer;
   #table = new Table({ caption: "Remote drains", columns: COLUMNS, key: (/** @type {DrainRow} */ row) => row.id, order: "node", sortParameter: "drain-sort", rowClass: undefined, empty: "" });
@@ -45,9 +48,21 @@ export class RemoteDrains {
     this.#table.element,
   );
 
-  /** @param {Store} store */
-  constructor(store) {
+  /**
+   * @param {Store} store
+   * @param {() => void} onChange
+   */
+  constructor(store, onChange) {
     this.#store = store;
+    this.#onChange = onChange;
+  }
+
+  /**
+   * When the oldest remote drain of a whole host was issued.
+   * @param {string} host
+   */
+  sinceOf(host) {
+    return this.#drains.find(({ node, service }) => service === null && fold(node) === fold(host))?.since_unix_ms;
   }
 
   /** Does nothing until the store has its members, so call it again when those change. */
@@ -70,6 +85,9 @@ export class RemoteDrains {
       const drains = await getJson("/v1/shoal/drains");
       this.#table.show(drains.map((drain) => ({ ...drain, isAbsent: !this.#store.members.has(fold(drain.node)) })));
       this.element.hidden = drains.length === 0;
+      this.#drains = drains;
+      // After `close`, the callback would open this section again.
+      if (this.#timer !== undefined) this.#onChange();
     } catch {
       // The header reports an agent that cannot be reached.
     }

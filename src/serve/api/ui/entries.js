@@ -1,6 +1,6 @@
 // A list of events, as the Events view and the timelines show it.
 
-import { eventTone } from "./changes.js";
+import { eventTone, plannedText } from "./changes.js";
 import { h, icon, keyed, setText } from "./dom.js";
 import { clock, count, date, reason, since } from "./format.js";
 
@@ -21,10 +21,19 @@ function isCrash({ event, reason }) {
 }
 
 /**
+ * In an `instance-excluded` event the same reason is the cause of the exclusion, which its text already names.
+ * @param {Entry} entry
+ */
+function isDuringMaintenance({ event, reason }) {
+  return reason === "maintenance" && /^(member|service)-/.test(event);
+}
+
+/**
  * What happened, in words.
  * @param {Entry} entry
  */
 export function textOf(entry) {
+  if (isDuringMaintenance(entry)) return plannedText(entry.event, entry.text);
   return isCrash(entry) ? "crashed" : entry.text;
 }
 
@@ -34,6 +43,7 @@ export function textOf(entry) {
  */
 export function toneOf(entry) {
   if (isCrash(entry)) return "bad";
+  if (isDuringMaintenance(entry) || entry.reason === "starting") return "quiet";
   return entry.tone ?? eventTone(entry.event, entry.status);
 }
 

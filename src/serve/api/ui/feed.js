@@ -6,7 +6,7 @@ import { fold } from "./format.js";
 /** @import { InitialContents } from "./changes.js" */
 /** @import { Crash } from "./health.js" */
 
-/** @typedef {{ index: number }} Change A `ShoalChange` of the API, which changes.js reads. */
+/** @typedef {{ index: number, isDrained?: boolean }} Change A `ShoalChange` of the API, and whether its node was in maintenance. */
 /** @typedef {{ index: number, at: number, name: string, node: string, service: string | null, subject: string, text: string, count: number, ids?: string[], crashed?: string[] }} FeedEvent */
 
 /** Maximum number of events. A further one replaces the oldest. */
@@ -107,6 +107,6 @@ export class Feed {
 
   /** @param {Change} change */
   #eventOf(change) {
-    return this.#initialContents?.includes(change) ? null : describe(change);
+    return this.#initialContents?.includes(change) ? null : describe(change, change.isDrained);
   }
 }

@@ -31,10 +31,11 @@ export function badge(status, word = status === "secondary" ? "not the writer" :
   return h("span", { class: `badge is-${status}` }, icon(status), h("span", {}, word));
 }
 
-export function memberCounts(store, isCounted = () => true) {
-  const counts = { alive: 0, suspect: 0, failed: 0, left: 0, gone: store.gone.size };
-  for (const { key, status } of [...store.members.values()].filter(isCounted)) {
-    if (!store.gone.has(key)) counts[status] = (counts[status] ?? 0) + 1;
+/** Counts members by status, without those that are gone or switched off for maintenance. */
+export function memberCounts(store) {
+  const counts = { alive: 0, suspect: 0, failed: 0, left: 0 };
+  for (const member of store.members.values()) {
+    if (!store.gone.has(member.key) && !store.isSwitchedOff(member)) counts[member.status] += 1;
   }
   return counts;
 }
@@ -93,8 +94,7 @@ export class Header {
       if (this.#alarmed !== null) this.#summary.showUnknown();
       return;
     }
-    // A drained host that is switched off is no failure.
-    const members = memberCounts(store, ({ name }) => !store.isDrained(name));
+    const members = memberCounts(store);
     this.#summary.show(store);
     this.#tabs(members);
     this.#title(members);
@@ -106,7 +106,7 @@ export class Header {
     const down = members.failed + members.suspect;
     const services = store.large ? store.names.length : store.services.size;
     if (!store.large || store.hasNames) this.#tab("services", services, troubled, plural(troubled, "service needs", "services need") + " attention");
-    this.#tab("members", store.members.size - members.gone, down, `${down} failed or suspect`);
+    this.#tab("members", store.members.size - store.gone.size, down, `${down} failed or suspect`);
   }
 
   #tab(name, all, bad, words) {
@@ -143,7 +143,7 @@ export class Header {
       const { alive = 0, suspect = 0, failed = 0 } = this.#store.status?.members ?? {};
       return alive + suspect + failed <= 1;
     }
-    const others = [...this.#store.members.values()].filter(({ status }) => status !== "left").length;
+    const others = [...this.#store.members.values()].filter((member) => member.status !== "left" && !this.#store.isSwitchedOff(member)).length;
     return others <= 1;
   }
 

@@ -40,7 +40,7 @@ function worstCheck(store, instance) {
 
 /** Why an instance is in use although the agent of its node does not answer; `undefined` if the agent answers. */
 function inUseBecause(store, instance) {
-  return store.members.get(fold(instance.node))?.in_use.get(instance.id);
+  return instance.health === "maintenance" ? undefined : store.members.get(fold(instance.node))?.in_use.get(instance.id);
 }
 
 function reason(store, instance) {
@@ -153,14 +153,17 @@ export function columns(store, { withService }) {
   ];
 }
 
-/** A check with all its details. */
-export function checkItem(check) {
+/** A check with all its details. One that fails during maintenance is expected to, so it is not red. */
+export function checkItem(check, isInMaintenance) {
+  const isExpected = isInMaintenance && severity(check.status) > severity("maintenance");
+  const isDown = isExpected && check.id === "serfHealth";
+  const status = isExpected ? "maintenance" : check.status;
   return h(
     "li",
-    { class: `check is-${check.status}` },
-    h("div", { class: "check-head" }, badge(check.status), h("strong", {}, check.name || check.id), check.since > 0 && check.status !== "passing" && h("span", { class: "muted" }, `since ${since(check.since)}`), check.type && h("span", { class: "muted" }, check.type), h("span", { class: "mono muted" }, check.id)),
+    { class: `check is-${status}` },
+    h("div", { class: "check-head" }, badge(status, isExpected ? `${isDown ? "down" : "failing"} in maintenance` : status), h("strong", {}, check.name || check.id), check.since > 0 && check.status !== "passing" && h("span", { class: "muted" }, `since at least ${since(check.since)}`), check.type && check.type !== status && h("span", { class: "muted" }, check.type), h("span", { class: "mono muted" }, check.id)),
     check.notes && h("p", { class: "notes" }, check.notes),
-    check.output ? h("pre", { class: "output", tabindex: "0", "aria-label": `Output of ${check.name || check.id}` }, withHostState(check.output)) : null,
+    check.output && !isDown ? h("pre", { class: "output", tabindex: "0", "aria-label": `Output of ${check.name || check.id}` }, withHostState(check.output)) : null,
   );
 }
 
@@ -170,6 +173,7 @@ const order = (a, b) => severity(b.status) - severity(a.status) || byName(a.id, 
 export function instanceCard(store, instance) {
   const node = nodeChecks(store, instance.node).sort(order);
   const own = [...instance.checks.values()].sort(order);
+  const item = (check) => checkItem(check, instance.health === "maintenance");
   const weights = instance.weights;
   const container = instance.meta.get("container");
   const image = instance.meta.get("image");
@@ -198,9 +202,9 @@ export function instanceCard(store, instance) {
     ),
     h("dl", { class: "facts" }, facts.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value)))),
     h("h4", {}, plural(own.length, "check")),
-    own.length > 0 && h("ul", { class: "checks" }, own.map(checkItem)),
+    own.length > 0 && h("ul", { class: "checks" }, own.map(item)),
     h("h4", {}, `Checks of its node ${instance.node}`),
-    h("ul", { class: "checks" }, node.map(checkItem)),
+    h("ul", { class: "checks" }, node.map(item)),
   );
 }
 

@@ -16,6 +16,7 @@ const MARKS = {
   alive: "M0 -6A6 6 0 1 1 0 6A6 6 0 1 1 0 -6Z",
   suspect: "M0 -7.5L7.5 6.5L-7.5 6.5Z",
   failed: "M-6.5 -6.5L6.5 6.5M6.5 -6.5L-6.5 6.5",
+  maintenance: "M-5.5 -5.5H5.5V5.5H-5.5Z",
   left: "M0 -6A6 6 0 1 1 0 6A6 6 0 1 1 0 -6Z",
 };
 
@@ -77,7 +78,7 @@ export class NetworkMap {
       caption: "Round-trip times",
       columns: [
         { id: "name", label: "Node", value: (r) => r.name, cell: (r) => h("a", { href: `#/latency/${encodeURIComponent(r.name)}` }, r.name), order: (a, b) => byName(a.name, b.name) },
-        { id: "state", label: "State", class: "tight", value: (r) => r.status, cell: (r) => badge(r.status), order: (a, b) => byName(a.status, b.status) || byName(a.name, b.name) },
+        { id: "state", label: "State", class: "tight", value: (r) => r.word, cell: (r) => badge(r.status, r.word), order: (a, b) => byName(a.word, b.word) || byName(a.name, b.name) },
         { id: "rtt", label: "Round trip", class: "number-cell", value: (r) => `${r.self} ${shortTime(r.rtt)}`, cell: (r) => (r.self ? "–" : shortTime(r.rtt)), order: (a, b) => a.rtt - b.rtt || byName(a.name, b.name) },
         { id: "error", label: "Accuracy", value: (r) => accuracy(r.error), cell: (r) => accuracy(r.error), order: (a, b) => a.error - b.error || byName(a.name, b.name) },
       ],
@@ -100,7 +101,7 @@ export class NetworkMap {
 
   #legend() {
     const mark = (state) => h("span", {}, svg("svg", { viewBox: "-10 -10 20 20", class: `legend-mark node is-${state}`, "aria-hidden": "true" }, svg("path", { class: "mark", d: MARKS[state] })), state);
-    return h("p", { class: "legend" }, ["alive", "suspect", "failed", "left"].map(mark), h("span", {}, svg("svg", { viewBox: "-10 -10 20 20", class: "legend-mark", "aria-hidden": "true" }, svg("circle", { class: "height", r: 8 })), "the host's own link"));
+    return h("p", { class: "legend" }, ["alive", "suspect", "failed", "maintenance", "left"].map(mark), h("span", {}, svg("svg", { viewBox: "-10 -10 20 20", class: "legend-mark", "aria-hidden": "true" }, svg("circle", { class: "height", r: 8 })), "the host's own link"));
   }
 
   #measure() {
@@ -140,7 +141,7 @@ export class NetworkMap {
     this.#rows = located.map(({ name, coord, member }) => {
       const self = name === origin?.name;
       const measured = fold(origin?.name ?? "") === own && member.rtt_ms !== null ? member.rtt_ms / 1000 : null;
-      return { name, status: member.status, self, error: coord.Error, rtt: self ? -1 : (measured ?? distance(origin.coord, coord)) };
+      return { name, ...store.stateOf(member), self, error: coord.Error, rtt: self ? -1 : (measured ?? distance(origin.coord, coord)) };
     });
     const isKnown = store.ready && store.coordinates !== null;
     this.#table.setEmpty(isKnown ? "No member has a coordinate yet. Agents compute coordinates from their probes, within a minute or two." : "Loading …");
@@ -172,21 +173,21 @@ export class NetworkMap {
       y: height / 2 + (y - (top + bottom) / 2) * scale,
     });
     const own = fold(this.#store.status?.node ?? "");
-    const rank = { failed: 1, suspect: 2, alive: 3, left: 4 };
+    const rank = ({ name, status }) => (name === origin.name ? 0 : ({ failed: 1, suspect: 2, left: 4 }[status] ?? 3));
     const nodes = located
-      .map(({ name, coord, member }, i) => ({ name, member, ...place(points[i]), ring: Math.min(RING_MAX, coord.Height * scale), first: name === origin.name ? 0 : rank[member.status] ?? 3 }))
-      .sort((a, b) => a.first - b.first || byName(a.name, b.name));
+      .map(({ name, coord, member }, i) => ({ name, ...this.#store.stateOf(member), ...place(points[i]), ring: Math.min(RING_MAX, coord.Height * scale) }))
+      .sort((a, b) => rank(a) - rank(b) || byName(a.name, b.name));
     const labels = placeLabels(nodes, width, height);
     this.#drawRings(nodes.find(({ name }) => name === origin.name), scale);
     keyed(this.#nodes, [...nodes].reverse(), ({ name }) => name, (node) => this.#makeNode(node), (element, node) => {
       const label = labels.get(node.name);
       const self = fold(node.name) === own ? " is-own" : "";
-      setAttribute(element, "class", `node is-${node.member.status}${self}${node.name === origin.name ? " is-chosen" : ""}`);
+      setAttribute(element, "class", `node is-${node.status}${self}${node.name === origin.name ? " is-chosen" : ""}`);
       element.style.transform = `translate(${node.x.toFixed(1)}px, ${node.y.toFixed(1)}px)`;
       const [title, ring, mark, text] = element.children;
-      setText(title, `${node.name}: ${node.member.status}`);
+      setText(title, `${node.name}: ${node.word}`);
       setAttribute(ring, "r", Math.max(9, node.ring).toFixed(1));
-      setAttribute(mark, "d", MARKS[node.member.status] ?? MARKS.alive);
+      setAttribute(mark, "d", MARKS[node.status] ?? MARKS.alive);
       text.style.display = label ? "" : "none";
       if (label) {
         setAttribute(text, "text-anchor", label.anchor);

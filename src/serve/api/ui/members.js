@@ -1,5 +1,6 @@
 // The table of members, and the details of the selected member with its instances.
 
+import { NODE_DRAIN } from "./changes.js";
 import { h, icon, patch, setAttribute, setText } from "./dom.js";
 import { RemoteDrains } from "./drains.js";
 import { byName, clock, count, date, fold, hasWords, plural, searchWords, shortTime, since } from "./format.js";
@@ -10,7 +11,7 @@ import { severity, tally } from "./store.js";
 import { Table } from "./table.js";
 import { Timeline } from "./timeline.js";
 
-const STATES = ["alive", "silent", "suspect", "restarting", "failed", "left", "gone"];
+const STATES = ["alive", "silent", "suspect", "restarting", "failed", "maintenance", "left", "gone"];
 
 function rtt(member) {
   return member.rtt_ms === null || member.rtt_ms === undefined ? null : member.rtt_ms / 1000;
@@ -21,18 +22,13 @@ function born(generation) {
   return generation > 1e12 && generation < 1e14 ? `${date(generation)} ${clock(generation).slice(0, 8)}` : "–";
 }
 
-/** Since when a member has not been alive. */
-function away(member) {
-  return member.status !== "alive" && member.since_unix_ms > 0 ? h("span", { class: "muted since" }, `since ${since(member.since_unix_ms)}`) : null;
-}
-
-/** The state as shown: a suspect that announced its return is restarting, and a live member that missed a probe is silent. */
-function shownState(member) {
-  return member.restarting ? "restarting" : member.silent && member.status === "alive" ? "silent" : member.status;
-}
-
-function stateBadge(member) {
-  return badge(shownState(member) === "silent" ? "suspect" : member.status, shownState(member));
+/** Since when a member has had its state. A drain and the power-off that follows it each have their own time. */
+function stateTimes(store, member, remoteSince) {
+  const drain = store.stateOf(member).status === "maintenance" && store.nodeChecks.get(member.key).get(NODE_DRAIN);
+  return [
+    drain && (remoteSince ? `drained remotely at ${since(remoteSince)}` : drain.since > 0 && `drained since at least ${since(drain.since)}`),
+    member.status !== "alive" && member.since_unix_ms > 0 && `${drain ? "down " : ""}since at least ${since(member.since_unix_ms)}`,
+  ].filter(Boolean);
 }
 
 export class Members {
@@ -52,13 +48,13 @@ export class Members {
 
   constructor(store) {
     this.#store = store;
-    this.#drains = new RemoteDrains(store);
+    this.#drains = new RemoteDrains(store, () => this.#show());
     this.#table = new Table({
       caption: "Members",
       columns: this.#columns(),
       key: (member) => member.key,
       order: "status",
-      rowClass: (member) => `is-${member.status}${this.#isChosen(member) ? " is-chosen" : ""}`,
+      rowClass: (member) => `is-${store.stateOf(member).status}${this.#isChosen(member) ? " is-chosen" : ""}`,
       empty: "No member fits.",
     });
     this.#instances = new Table({
@@ -94,6 +90,7 @@ export class Members {
 
   #columns() {
     const own = (member) => fold(this.#store.status?.node ?? "") === member.key;
+    const rank = (member) => severity(this.#store.stateOf(member).status);
     return [
       {
         id: "name",
@@ -106,9 +103,9 @@ export class Members {
         id: "status",
         label: "State",
         class: "tight",
-        value: (m) => `${shownState(m)} ${m.flapping} ${m.since_unix_ms} ${this.#store.isDrained(m.name)}`,
-        cell: (m) => [stateBadge(m), this.#store.isDrained(m.name) && badge("maintenance"), away(m), m.flapping && h("span", { class: "tag", title: "The member keeps failing and recovering, so lookups prefer other instances" }, "flapping")],
-        order: (a, b) => severity(b.status) - severity(a.status) || byName(a.name, b.name),
+        value: (m) => `${this.#store.stateOf(m).word} ${m.flapping} ${stateTimes(this.#store, m, this.#drains.sinceOf(m.name))}`,
+        cell: (m) => [...this.#stateOf(m), m.flapping && h("span", { class: "tag", title: "The member keeps failing and recovering, so lookups prefer other instances" }, "flapping")],
+        order: (a, b) => rank(b) - rank(a) || byName(a.name, b.name),
       },
       {
         id: "rtt",
@@ -130,6 +127,12 @@ export class Members {
       { id: "tags", label: "Tags", class: "optional", value: (m) => JSON.stringify([...m.tags]), cell: (m) => pairs(m.tags) ?? "–" },
       { id: "version", label: "Version", class: "mono optional", value: (m) => m.version, cell: (m) => m.version || "–" },
     ];
+  }
+
+  #stateOf(member) {
+    const { status, word } = this.#store.stateOf(member);
+    const times = stateTimes(this.#store, member, this.#drains.sinceOf(member.name));
+    return [badge(status, word), ...times.map((text) => h("span", { class: "muted since" }, text))];
   }
 
   #tallies = new Map();
@@ -187,7 +190,7 @@ export class Members {
     this.#tallies = new Map([...onNode].map(([key, list]) => [key, tally(list)]));
     const words = searchWords(this.#search.value);
     const isNarrowed = words.length > 0 || this.#state.value !== "";
-    const states = (member) => ["", member.status, shownState(member), store.gone.has(member.key) && "gone"];
+    const states = (member) => ["", !store.isSwitchedOff(member) && member.status, ...Object.values(store.stateOf(member)), store.gone.has(member.key) && "gone"];
     const rows = [...store.members.values()].filter((member) =>
       isNarrowed ? states(member).includes(this.#state.value) && hasWords(member.words, words) : !store.gone.has(member.key),
     );
@@ -208,12 +211,12 @@ export class Members {
     const member = store.members.get(fold(this.#chosen));
     setText(this.#heading, member?.name ?? this.#chosen);
     const checks = nodeChecks(store, this.#chosen);
-    patch(this.#facts, JSON.stringify([member ?? null, [...(member?.tags ?? [])], checks, store.ready]), () => {
+    patch(this.#facts, JSON.stringify([member ?? null, [...(member?.tags ?? [])], checks, store.ready, this.#drains.sinceOf(this.#chosen)]), () => {
       const back = h("a", { class: "back", href: "#/members" }, icon("back"), "Members");
       const close = h("a", { class: "close", href: "#/members", "aria-label": "Close this member" }, icon("close"));
       if (!member) return [back, h("p", { class: "empty" }, store.ready ? "There is no member with this name." : "Loading …")];
       const facts = [
-        ["State", [stateBadge(member), store.isDrained(member.name) && badge("maintenance"), away(member), member.flapping && h("span", { class: "tag" }, "flapping: lookups prefer other instances")]],
+        ["State", [...this.#stateOf(member), member.flapping && h("span", { class: "tag" }, "flapping: lookups prefer other instances")]],
         ["Round trip", member.rtt_ms === null ? "not measured yet" : `${shortTime(rtt(member))} from here`],
         ["Address", h("span", { class: "mono" }, address(member.address))],
         ["Tags", pairs(member.tags) ?? "–"],
@@ -227,7 +230,7 @@ export class Members {
         close,
         h("dl", { class: "facts" }, facts.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value)))),
         checks.length > 0 && h("h3", {}, "Checks of the node"),
-        checks.length > 0 && h("ul", { class: "checks" }, checks.sort((a, b) => severity(b.status) - severity(a.status)).map(checkItem)),
+        checks.length > 0 && h("ul", { class: "checks" }, checks.sort((a, b) => severity(b.status) - severity(a.status)).map((check) => checkItem(check, store.isDrained(member.name)))),
       ];
     });
     const instances = onNode.get(fold(this.#chosen)) ?? [];

@@ -1,7 +1,7 @@
 // The data of the page: members, instances, checks, the latest events and metrics. Its size is limited. Listeners are
 // notified of changes at most once per frame.
 
-import { readCheck, readInstance, readMap, readMember } from "./changes.js";
+import { NODE_DRAIN, readCheck, readInstance, readMap, readMember } from "./changes.js";
 import { Feed } from "./feed.js";
 import { fold } from "./format.js";
 
@@ -121,12 +121,26 @@ export class Store {
 
   /** Whether the node is in maintenance. */
   isDrained(node) {
-    return this.nodeChecks.get(fold(node))?.has("_node_maintenance") ?? false;
+    return this.nodeChecks.get(fold(node))?.has(NODE_DRAIN) ?? false;
+  }
+
+  /** Whether a member has stopped responding while in maintenance, which is no failure. */
+  isSwitchedOff({ name, status, silent }) {
+    return status !== "left" && (status !== "alive" || silent) && this.isDrained(name);
+  }
+
+  /** The state of a member as every view shows it. `status` selects the symbol and the colour. */
+  stateOf(member) {
+    if (this.isDrained(member.name) && member.status !== "left") {
+      return { status: "maintenance", word: this.isSwitchedOff(member) ? "down in maintenance" : "in maintenance" };
+    }
+    if (member.restarting) return { status: member.status, word: "restarting" };
+    return member.silent && member.status === "alive" ? { status: "suspect", word: "silent" } : { status: member.status, word: member.status };
   }
 
   /** The operator's reason for the maintenance of a node, which may be empty. */
   drainReason(node) {
-    return this.nodeChecks.get(fold(node))?.get("_node_maintenance")?.notes ?? "";
+    return this.nodeChecks.get(fold(node))?.get(NODE_DRAIN)?.notes ?? "";
   }
 
   instanceCount() {
@@ -167,7 +181,7 @@ export class Store {
   /** Applies a change from the main stream. Returns the event for it, or `null`. */
   takeChange(change) {
     this.last = change.index;
-    const event = this.feed.takeChange(change);
+    const event = this.feed.takeChange({ ...change, isDrained: this.isDrained(change.node) });
     const ofInstance = change.instance || change.check?.service_id;
     if (!(this.large && ofInstance)) this.apply(change);
     return event;
@@ -175,7 +189,14 @@ export class Store {
 
   /** Adds events from before the newest snapshot. They do not change the tables. */
   takeHistory(changes, upTo, initialContents) {
-    this.feed.takeHistory(changes, upTo, initialContents);
+    const isDrain = ({ check }) => check?.id === NODE_DRAIN;
+    // A node's oldest change of its drain also tells its state before that change.
+    const drained = new Map(changes.filter(isDrain).toReversed().map(({ node, kind, previous }) => [fold(node), kind === "check-removed" || Boolean(previous)]));
+    const marked = changes.map((change) => {
+      if (isDrain(change)) drained.set(fold(change.node), change.kind !== "check-removed");
+      return { ...change, isDrained: drained.get(fold(change.node)) ?? this.isDrained(change.node) };
+    });
+    this.feed.takeHistory(marked, upTo, initialContents);
     this.#markCrashes();
   }
 
@@ -251,7 +272,7 @@ export class Store {
   #applyCheck(node, change) {
     const check = readCheck(change.check);
     const place = change.check.service_id ? this.instances.get(`${node}\u0000${change.check.service_id}`)?.checks : this.nodeChecks.get(node);
-    check.since = change.previous === check.status ? (place?.get(check.id)?.since ?? 0) : change.at_unix_ms;
+    check.since = change.previous === change.check.status ? (place?.get(check.id)?.since ?? 0) : change.at_unix_ms;
     const removed = change.kind === "check-removed";
     if (!change.check.service_id) {
       if (removed) this.nodeChecks.get(node)?.delete(check.id);

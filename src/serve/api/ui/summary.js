@@ -80,20 +80,18 @@ function serviceTiles(store) {
 function memberTile(store) {
   const members = [...store.members.values()].filter(({ key }) => !store.gone.has(key));
   const live = members.filter(({ status }) => status === "alive");
-  const undrained = members.filter(({ name }) => !store.isDrained(name));
-  const suspects = undrained.filter(({ status }) => status === "suspect");
-  const drained = members.filter(({ name }) => store.isDrained(name));
-  const switchedOff = drained.filter(({ status }) => status === "failed" || status === "suspect");
+  /** @param {string} word */
+  const inState = (word) => members.filter((member) => store.stateOf(member).word === word);
   /** @type {[string, string, { name: string }[]][]} */
   const groups = [
-    ["failed", "failed", undrained.filter(({ status }) => status === "failed")],
-    ["suspect", "suspect", suspects.filter(({ restarting }) => !restarting)],
-    ["restarting", "suspect", suspects.filter(({ restarting }) => restarting)],
-    ["silent", "suspect", live.filter(({ silent, name }) => silent && !store.isDrained(name))],
-    ["flapping", "suspect", live.filter(({ flapping }) => flapping)],
-    ["in maintenance", "maintenance", drained.filter(({ status }) => status === "alive")],
-    ["down in maintenance", "maintenance", switchedOff],
-    ["left", "left", members.filter(({ status }) => status === "left")],
+    ["failed", "failed", inState("failed")],
+    ["suspect", "suspect", inState("suspect")],
+    ["restarting", "suspect", inState("restarting")],
+    ["silent", "suspect", inState("silent")],
+    ["flapping", "suspect", live.filter(({ flapping, name }) => flapping && !store.isDrained(name))],
+    ["in maintenance", "maintenance", inState("in maintenance")],
+    ["down in maintenance", "maintenance", inState("down in maintenance")],
+    ["left", "left", inState("left")],
   ];
   const parts = [healthyCount(store, live.length, "alive")];
   for (const [word, status, group] of groups) {
