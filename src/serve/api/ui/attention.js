@@ -19,14 +19,14 @@ function shellWord(text) {
 }
 
 /**
- * Where, when and how instances of a service crashed; `null` if none did.
+ * Where and how instances of a service crashed, and when the agent noticed; `null` if none did.
  * @param {HealthReport | undefined} report
  */
 export function crashList(report) {
   if (!report?.crashes?.length) return null;
   /** @param {Crash} crash */
   const item = ({ node, id, cause, since_unix_ms: at }) =>
-    h("li", {}, badge("critical", "crashed"), " ", h("span", { class: "mono" }, id), " on ", link("members", node), ` ${cause} at ${since(at)}`);
+    h("li", {}, badge("critical", "crashed"), " ", h("span", { class: "mono" }, id), " on ", link("members", node), ` ${cause}, noticed at ${since(at)}`);
   const where = cluster() === null ? "" : ` on a host of ${cluster()}`;
   const hint = h("p", { class: "muted" }, "A crash counts until the instance is replaced. To end it now, run ", h("code", {}, `shoal dismiss ${shellWord(report.service)}`), `${where}.`);
   return h("div", { class: "crashes" }, h("ul", {}, report.crashes.map(item)), hint);
@@ -93,7 +93,7 @@ export function problemItem({ status, words, report }) {
     "li",
     { class: `cause is-${status}` },
     h("span", { class: "cause-head" }, badge(status, words), link("services", report.service), h("span", {}, report.reason)),
-    h("span", { class: "muted" }, report.since_unix_ms > 0 && `since ${since(report.since_unix_ms)}`),
+    h("span", { class: "muted" }, report.since_unix_ms > 0 && `since at least ${since(report.since_unix_ms)}`),
     crashList(report),
   );
 }

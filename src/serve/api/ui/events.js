@@ -167,6 +167,7 @@ export class Events {
     const matches = new Set(events.filter((entry) => this.#matches(entry, words)));
     let found = `${matches.size < events.length ? `${count(matches.size)} of ` : ""}${plural(events.length, "event")}`;
     if (this.#isLive()) found += ` in the live feed, which keeps the latest ${EVENTS_MAX}`;
+    found += ". Times are when this agent noticed";
     if (entries.some(({ event }) => event === "history-truncated")) found += `. Only the newest ${count(ENTRIES_MAX)} were read: narrow the range`;
     setText(this.#found, problem === null ? found : `${found}. ${problem}`);
     const shown = entries.filter((entry) => matches.has(entry) || COVERAGE_EVENTS.includes(entry.event));

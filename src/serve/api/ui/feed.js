@@ -26,6 +26,8 @@ export class Feed {
   #heldChanges = null;
   /** @type {InitialContents | null} */
   #initialContents = null;
+  /** @type {number | null} The run of the agent that the newest events are from. */
+  #generation = null;
   #onChange;
 
   /** @param {() => void} onChange */
@@ -87,6 +89,19 @@ export class Feed {
     for (const change of held) this.takeChange(change);
     this.hasEarlierEvents = true;
     this.#onChange();
+  }
+
+  /**
+   * Lists a restart of the agent, because the last event of its previous run would otherwise pass for the current state.
+   * @param {{ node: string, generation: number }} status
+   * @param {number} firstIndex The oldest known change of this run.
+   */
+  noteRun({ node, generation }, firstIndex) {
+    if (this.#generation !== null && this.#generation !== generation) {
+      const event = { index: firstIndex - 1, at: generation, name: "agent-started", node, service: null, subject: node, text: "agent started", count: 1, group: null };
+      this.events.unshift(event);
+    }
+    this.#generation = generation;
   }
 
   /**

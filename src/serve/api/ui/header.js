@@ -2,7 +2,7 @@
 
 import { cluster } from "./api.js";
 import { h, icon, refill, setAttribute, setText } from "./dom.js";
-import { clock, count, duration, plural } from "./format.js";
+import { count, duration, plural, since } from "./format.js";
 import { unhealthyServices } from "./health.js";
 import { Summary } from "./summary.js";
 
@@ -16,6 +16,7 @@ const NEWS_EVERY_MS = 2000;
 /** The banners that rule out an all-clear, with their reason in a few words. */
 const DOUBTS = {
   slow: "the agent does not respond",
+  reconnected: "reconnecting",
   deaf: "the agent is cut off",
   minority: "the agent may be cut off",
   link: "the link is silent",
@@ -160,7 +161,7 @@ export class Header {
     const { link, status } = this.#store;
     const age = this.#store.viewAge();
     const deaf = Math.max(DEAF_MS, 2 * (status?.effective?.deaf_after_ms ?? 0)) / 1000;
-    const { owedSince } = this.#store;
+    const { owedSince, currentAt, readings } = this.#store;
     const owed = owedSince === null ? 0 : performance.now() - owedSince;
     const { alive, suspect, failed } = memberCounts(this.#store);
     let told = null;
@@ -168,11 +169,15 @@ export class Header {
       told = ["bad", "slow", `${status.node} has not answered for ${duration(owed / 1000)}.`];
     } else if (link.state === "broken") {
       const why = link.error?.status ? `The agent rejected the request: ${link.error.message}` : "The agent cannot be reached.";
-      told = ["bad", "broken", `${why} This page shows the state of ${clock(link.since).slice(0, 8)} and tries again.`];
+      told = ["bad", "broken", `${why} This page ${currentAt === null ? "" : `shows the state of ${since(currentAt)} and `}tries again.`];
     } else if (link.state === "refused") {
       told = ["bad", "refused", `The agent rejected the request: ${link.error?.message ?? "no reason given"}${link.error?.status === 403 ? ". Reload the page to try again." : ""}`];
+    } else if (link.state === "live" && this.#store.isStatusStale) {
+      told = ["warn", "reconnected", "Reconnected. Waiting for the status of the agent."];
     } else if (link.state === "live" && status && !this.#isAlone() && age !== null && age > deaf) {
-      told = ["warn", "deaf", `${status.node} has received nothing from other agents for ${duration(age)}, so this page may be out of date. Check the network of this host.`];
+      // An agent that was frozen reports the same silence once, before it has read its socket.
+      const advice = readings.at(-2)?.age > deaf ? " Check the network of this host." : "";
+      told = ["warn", "deaf", `${status.node} has received nothing from other agents for ${duration(age)}, so this page may be out of date.${advice}`];
     } else if (status?.leaving) {
       told = ["warn", "leaving", `${status.node} is leaving the cluster.`];
     } else if (status?.name_held_by) {

@@ -49,7 +49,7 @@ function reason(store, instance) {
   const check = worstCheck(store, instance);
   if (check === null) return { name: "", text: "no checks", output: "", isNotes: true };
   const output = check.output || check.notes;
-  const began = check.status !== "passing" && check.since > 0 ? `, since ${since(check.since)}` : "";
+  const began = check.status !== "passing" && check.since > 0 ? `, since at least ${since(check.since)}` : "";
   return { name: (check.name || check.id) + began, text: inOneLine(output), output, isNotes: !check.output };
 }
 

@@ -37,7 +37,7 @@ export async function isLinkSilent() {
 function state(link) {
   if (link.is_heard) return badge("alive", "connected");
   if (!link.silent_since_unix_ms) return badge("suspect", "no contact yet");
-  return [badge("failed", "silent"), h("span", { class: "muted since" }, ` since ${since(link.silent_since_unix_ms)}`)];
+  return [badge("failed", "silent"), h("span", { class: "muted since" }, ` since at least ${since(link.silent_since_unix_ms)}`)];
 }
 
 /** The links of the agent's cluster with others. */

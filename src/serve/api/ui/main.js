@@ -255,7 +255,9 @@ async function takeHistory(upTo) {
     try {
       // The polled status may still be from before a restart of the agent.
       const [{ changes }, status] = await Promise.all([getJson(`/v1/shoal/changes?limit=${HISTORY}`), getJson("/v1/shoal/status")]);
-      if (isCurrent()) store.takeHistory(changes, upTo, new InitialContents(cluster() === null ? status : null));
+      if (!isCurrent()) return;
+      store.feed.noteRun(status, Math.min(upTo, changes[0]?.index ?? upTo));
+      store.takeHistory(changes, upTo, new InitialContents(cluster() === null ? status : null));
       return;
     } catch {
       await new Promise((resolve) => setTimeout(resolve, RETRY_MS));

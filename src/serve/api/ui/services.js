@@ -297,7 +297,7 @@ export class Services {
         : h("span", { class: "about-sum" }, health, store.hasInstances ? "The service has no instances." : "Loading …"),
       gone > 0 && h("span", { class: "muted" }, `and ${count(gone)} on members that are gone`),
       labels.length > 0 && tags(labels),
-      report && h("span", { class: "about-reason muted" }, report.since_unix_ms > 0 && `Since ${since(report.since_unix_ms)}: `, report.reason),
+      report && h("span", { class: "about-reason muted" }, report.since_unix_ms > 0 && `Since at least ${since(report.since_unix_ms)}: `, report.reason),
       crashList(report),
     ]);
     const open = chosen.id === undefined ? null : store.instances.get(`${fold(chosen.node)}\u0000${chosen.id}`);

@@ -18,6 +18,8 @@ const DRAG_MIN_PX = 6;
 const LABEL_MIN_PX = 44;
 const TICK_MIN_PX = 84;
 const DAY_S = 86400;
+/** Every UTC offset is a multiple of this. */
+const OFFSET_UNIT_MS = 15 * 60000;
 const TICK_STEPS_S = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200];
 const LEGEND = [
   ["passing", "passing"],
@@ -34,20 +36,28 @@ const LEGEND = [
 ];
 
 /**
- * Round local times for an axis of this width in pixels.
+ * Round local times for an axis of this width in pixels. The UTC offset can change within the range.
  * @param {Interval} interval
  * @param {number} width
  */
-function ticksOf({ from, to }, width) {
+export function ticksOf({ from, to }, width) {
   const least = ((to - from) / 1000) * (TICK_MIN_PX / Math.max(width, TICK_MIN_PX));
   const step = 1000 * (TICK_STEPS_S.find((seconds) => seconds >= least) ?? Math.ceil(least / DAY_S) * DAY_S);
-  const offset = new Date(from).getTimezoneOffset() * 60000;
   // A label at the very end would stick out of the chart.
   const end = to - (least * 1000) / 5;
   const ticks = [];
-  for (let at = Math.ceil((from - offset) / step) * step + offset; at <= end; at += step) {
-    const isDay = step >= DAY_S * 1000 || clock(at).startsWith("00:00:00");
-    ticks.push({ at, label: isDay ? date(at).slice(5) : clock(at).slice(0, step < 60000 ? 8 : 5) });
+  if (step >= DAY_S * 1000) {
+    const first = new Date(from - 1);
+    for (let days = 1; ; days += step / (DAY_S * 1000)) {
+      const at = new Date(first.getFullYear(), first.getMonth(), first.getDate() + days).getTime();
+      if (at > end) return ticks;
+      ticks.push({ at, label: date(at).slice(5) });
+    }
+  }
+  const stride = Math.min(step, OFFSET_UNIT_MS);
+  for (let at = Math.ceil(from / stride) * stride; at <= end; at += stride) {
+    if ((at - new Date(at).getTimezoneOffset() * 60000) % step !== 0) continue;
+    ticks.push({ at, label: date(at) === date(at - 1) ? clock(at).slice(0, step < 60000 ? 8 : 5) : date(at).slice(5) });
   }
   return ticks;
 }
@@ -105,7 +115,7 @@ export class StateTimeline {
       ["−", "Zoom out", () => this.#zoom(2)],
     ];
     const buttons = actions.map(([text, title, onclick]) => h("button", { type: "button", class: "round", title, "aria-label": title, onclick }, text));
-    const help = h("div", {}, this.#legend, h("p", { class: "found" }, "Select a moment to see what callers without a tag or filter got. Drag to zoom."));
+    const help = h("div", {}, this.#legend, h("p", { class: "found" }, "Times are when this agent noticed. Select a moment to see what callers without a tag or filter got. Drag to zoom."));
     const grid = h("div", { class: "state-grid" }, this.#names, this.#plot, this.#axis);
     this.#chart = h("div", { class: "state-chart" }, grid, this.#more, h("div", { class: "state-foot" }, help, h("div", { class: "buttons" }, buttons)));
     /** @type {HTMLElement} */

@@ -40,7 +40,10 @@ export class Store {
   services = new Map();
   feed = new Feed(() => this.changed("events"));
   status = null;
-  statusAt = 0;
+  /** Whether `status` is from before the connection broke, and so perhaps from an earlier run of the agent. */
+  isStatusStale = false;
+  /** The last time at which the tables were known to be current; `null` before the first snapshot. */
+  currentAt = null;
   /** When the pending status request was sent; `null` if there is none. */
   owedSince = null;
   readings = [];
@@ -48,7 +51,7 @@ export class Store {
   coordinates = null;
   /** Index of the newest change in the tables. */
   last = 0;
-  link = { state: "connecting", since: Date.now(), error: null };
+  link = { state: "connecting", error: null };
   /** Whether there are too many instances to store all of them. */
   large = false;
   /** In a large cluster: the names of all services, without their instances. */
@@ -154,8 +157,8 @@ export class Store {
 
   setLink(state, error = null) {
     if (this.link.state !== state || this.link.error !== error) {
-      const since = this.link.state === state ? this.link.since : Date.now();
-      this.link = { state, since, error };
+      this.isStatusStale ||= state === "broken";
+      this.link = { state, error };
       this.changed("link");
     }
   }
@@ -167,6 +170,7 @@ export class Store {
       this.nodeChecks = new Map();
       for (const raw of snapshot.checks ?? []) this.#putNodeCheck(raw.Node, readCheck(raw));
       this.last = snapshot.index;
+      this.currentAt = Date.now();
     }
     if (snapshot.instances && (snapshot.service !== undefined || !this.large)) {
       this.instances = new Map();
@@ -181,6 +185,7 @@ export class Store {
   /** Applies a change from the main stream. Returns the event for it, or `null`. */
   takeChange(change) {
     this.last = change.index;
+    this.currentAt = Date.now();
     const event = this.feed.takeChange({ ...change, isDrained: this.isDrained(change.node) });
     const ofInstance = change.instance || change.check?.service_id;
     if (!(this.large && ofInstance)) this.apply(change);
@@ -346,19 +351,19 @@ export class Store {
 
   takeStatus(status) {
     this.status = status;
-    this.statusAt = performance.now();
+    this.isStatusStale = false;
+    if (this.ready && this.link.state === "live") this.currentAt = Date.now();
     const last = this.readings[this.readings.length - 1];
     // After a restart of the agent, its counters start from 0.
     if (last && last.generation !== status.generation) this.readings = [];
-    this.readings.push({ at: this.statusAt, generation: status.generation, counters: status.counters ?? {} });
+    this.readings.push({ at: performance.now(), age: this.viewAge(), generation: status.generation, counters: status.counters ?? {} });
     if (this.readings.length > READINGS_MAX) this.readings.shift();
     this.changed("status");
   }
 
-  /** Seconds since this agent received a datagram from another one: its own figure, plus the time since its answer. */
+  /** Seconds since the agent received a datagram from another one, as of its last response. */
   viewAge() {
-    const age = this.status?.view?.age_s;
-    return age === null || age === undefined ? null : age + (performance.now() - this.statusAt) / 1000;
+    return this.status?.view?.age_s ?? null;
   }
 
   takeMembers(list) {

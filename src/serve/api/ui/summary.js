@@ -20,7 +20,7 @@ const TILES = /** @type {const} */ ([
   ["degraded", "Degraded services"],
   ["members", "Members"],
   ["instances", "Instances"],
-  ["change", "Last change"],
+  ["change", "Last change noticed"],
 ]);
 
 /**
