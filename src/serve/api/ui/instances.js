@@ -65,7 +65,7 @@ function routingOf(store, instance, inFull = false) {
   return h("span", { class: `routing is-${store.isAvoided(instance) ? "avoided" : "excluded"}`, title: routing.why }, why ? `no: ${why}` : "no");
 }
 
-/** The instance's share of the traffic from the agent's host; empty if lookups do not return it. */
+/** The instance's share of the total weight that lookups return; empty if they exclude it. */
 function shareOf(store, instance) {
   const share = store.shares.get(instance.key);
   return share !== undefined && store.routingOf(instance)?.returned ? percent(share) : "";
@@ -105,7 +105,7 @@ export function columns(store, { withService }) {
   };
   const share = {
     id: "share",
-    label: "Share",
+    label: "Weight",
     class: "number-cell",
     value: (i) => shareOf(store, i),
     cell: (i) => shareOf(store, i),
@@ -179,7 +179,7 @@ export function instanceCard(store, instance) {
   const image = instance.meta.get("image");
   const facts = [
     ["Returned to callers here", routingOf(store, instance, true)],
-    shareOf(store, instance) && ["Share of this host's traffic", shareOf(store, instance)],
+    shareOf(store, instance) && ["Share by weight", [shareOf(store, instance), h("span", { class: "muted" }, "DNS address records ignore weights")]],
     ["Node", link("members", instance.node)],
     instance.zone && ["Zone", instance.zone],
     ["Priority", String(instance.priority)],

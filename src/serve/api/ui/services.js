@@ -69,6 +69,7 @@ export class Services {
   #attention;
   #planned = h("div", { class: "planned" });
   #instances;
+  #weightNote = h("p", { class: "found" }, "Weight is a share of the traffic only for callers that honour weights. DNS address records ignore them.");
   #callers = new ServiceCallers();
   onChoose = () => {};
   timeline = new Timeline("service");
@@ -91,7 +92,7 @@ export class Services {
       });
     this.#attention = table(true, "Instances that need attention", "All matching instances pass their checks.");
     this.#instances = table(false, "Instances", "No instance matches.");
-    this.#detail.append(this.#heading, this.#about, this.#card, this.#attention.element, this.#planned, this.#instances.element, this.timeline.element, this.#callers.element);
+    this.#detail.append(this.#heading, this.#about, this.#card, this.#attention.element, this.#planned, this.#instances.element, this.#weightNote, this.timeline.element, this.#callers.element);
     this.element = h(
       "div",
       { class: "panes" },
@@ -274,6 +275,7 @@ export class Services {
     this.#attention.element.hidden = chosen !== null || store.large;
     this.#planned.hidden = chosen !== null;
     this.#instances.element.hidden = chosen === null;
+    this.#weightNote.hidden = chosen === null || new Set(store.shares.values()).size <= 1;
     if (chosen === null) {
       this.#instances.show([]);
       this.#showAttention();

@@ -63,7 +63,7 @@ export class Store {
   hasChosen = false;
   /** The routing of the instances whose status alone would mislead, by key; `null` until it has arrived. */
   exceptions = null;
-  /** For the service on view: each returned instance's fraction of the traffic from the agent's host, by key. */
+  /** For the service on view: each returned instance's fraction of their total weight, by key. */
   shares = new Map();
   /** @type {Map<string, import("./health.js").HealthReport> | null} The services that are not healthy or have a single writer. */
   healths = null;
