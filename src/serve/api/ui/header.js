@@ -3,7 +3,7 @@
 import { cluster } from "./api.js";
 import { h, icon, refill, setAttribute, setText } from "./dom.js";
 import { count, duration, plural, since } from "./format.js";
-import { unhealthyServices } from "./health.js";
+import { crashedTotal, unhealthyServices } from "./health.js";
 import { Summary } from "./summary.js";
 
 /** Minimum time without a datagram from another agent after which the page warns about old data. */
@@ -39,6 +39,18 @@ export function memberCounts(store) {
     if (!store.gone.has(member.key) && !store.isSwitchedOff(member)) counts[member.status] += 1;
   }
   return counts;
+}
+
+/** What the title of the tab warns about. */
+export function troubleOf(store) {
+  const outages = unhealthyServices(store).filter(({ status }) => status === "critical");
+  const counts = [
+    [memberCounts(store).failed, "failed"],
+    ...[...Map.groupBy(outages, ({ words }) => words)].map(([words, services]) => [services.length, words]),
+    [crashedTotal(store), "crashed"],
+    [store.present(store.instances).filter(({ status }) => status === "critical").length, "critical"],
+  ];
+  return [...(store.doubt === null ? [] : ["stale"]), ...counts.filter(([n]) => n > 0).map(([n, word]) => `${count(n)} ${word}`)];
 }
 
 export class Header {
@@ -95,17 +107,16 @@ export class Header {
       if (this.#alarmed !== null) this.#summary.showUnknown();
       return;
     }
-    const members = memberCounts(store);
     this.#summary.show(store);
-    this.#tabs(members);
-    this.#title(members);
+    this.#tabs(memberCounts(store));
+    this.#title();
   }
 
   #tabs(members) {
     const store = this.#store;
     const troubled = unhealthyServices(store).filter(({ report }) => !report.drained).length;
     const down = members.failed + members.suspect;
-    const services = store.large ? store.names.length : store.services.size;
+    const services = store.serviceNames().length;
     if (!store.large || store.hasNames) this.#tab("services", services, troubled, plural(troubled, "service needs", "services need") + " attention");
     this.#tab("members", store.members.size - store.gone.size, down, `${down} failed or suspect`);
   }
@@ -119,11 +130,10 @@ export class Header {
     ]);
   }
 
-  #title(members) {
+  #title() {
     const store = this.#store;
     const name = cluster() ?? store.status?.cluster ?? "Shoal";
-    const bad = store.present(store.instances).filter(({ status }) => status === "critical").length;
-    const trouble = [store.doubt !== null && "stale", members.failed > 0 && `${members.failed} failed`, bad > 0 && `${count(bad)} critical`].filter(Boolean);
+    const trouble = troubleOf(store);
     const title = `${trouble.length > 0 ? `(${trouble.join(", ")}) ` : ""}${name} · Shoal`;
     if (document.title !== title) document.title = title;
   }

@@ -54,6 +54,11 @@ export function crashedCount(store, report) {
   return (report?.crashes ?? []).filter(({ node, id }) => !store.instances.has(`${fold(node)}\u0000${id}`)).length;
 }
 
+/** @param {Store} store */
+export function crashedTotal(store) {
+  return [...(store.healths?.values() ?? [])].reduce((sum, report) => sum + crashedCount(store, report), 0);
+}
+
 /**
  * @param {Store} store
  * @param {HealthReport} report

@@ -48,7 +48,7 @@ export class ImpactList {
    * @param {string[]} words
    */
   showAll(graph, folded, words) {
-    const registered = [...this.#store.services.values()].map(({ name }) => vertexOf("service", name));
+    const registered = this.#store.serviceNames().map((name) => vertexOf("service", name));
     const vertices = new Map([...graph.vertices.values(), ...registered].map((vertex) => [vertex.key, vertex]));
     const proxied = new Set(folded.map((edge) => target(edge).key));
     const rows = [...vertices.values()].filter(({ kind, name }) => kind !== "host" && hasWords(searchable(name), words)).map((vertex) => this.#row(vertex));

@@ -199,24 +199,26 @@ export class Services {
     return filtered && hasWords(instance.words, this.#words);
   }
 
+  /** Whether a service itself matches. A crashed or vanished instance is no longer registered, so only its service can. */
+  #fitsService(name, { status, report }) {
+    const needsAttention = severity(status) >= 2;
+    const filters = ["", status, needsAttention && "attention", report?.crashes && "critical"];
+    return filters.includes(this.#filter) && hasWords(searchable(name), this.#words);
+  }
+
   #rows() {
     const store = this.#store;
-    const rowOf = (name, counts) => ({ key: fold(name), name, counts, health: serviceHealth(store, name) });
-    const isWanted = ({ name, health }) => hasWords(searchable(name), this.#words) && ["", "attention", health.status].includes(this.#filter);
-    const lost = unhealthyServices(store).filter(({ report }) => !store.services.has(fold(report.service)) && (report.health === "vanished" || report.crashes));
-    const rows = lost.map(({ report }) => rowOf(report.service, report.crashes && !store.large ? countsOf(store, report.service, []) : null)).filter(isWanted);
-    if (store.large) {
-      for (const name of store.names.filter((name) => hasWords(searchable(name), this.#words))) rows.push(rowOf(name, null));
-    } else {
-      for (const { name, instances } of store.services.values()) {
-        const row = rowOf(name, countsOf(store, name, store.present(instances)));
-        const isFound = severity(row.health.status) >= 2 && isWanted(row);
-        if (isFound || this.#searched(instances).some((instance) => this.#fits(instance))) rows.push(row);
-      }
+    const rows = [];
+    for (const name of store.serviceNames()) {
+      const health = serviceHealth(store, name);
+      const instances = store.large ? [] : (store.services.get(fold(name))?.instances ?? []);
+      // The agent reports the health of a large cluster's services only if it is bad.
+      const fits = this.#fitsService(name, store.large && !health.report && this.#filter === "passing" ? { status: "passing" } : health);
+      if (!fits && !this.#searched(instances).some((instance) => this.#fits(instance))) continue;
+      const counts = store.large ? null : countsOf(store, name, store.present(instances));
+      rows.push({ key: fold(name), name, counts: counts?.all > 0 ? counts : null, health });
     }
-    // A service can return before the agent's next report of its health.
-    const distinct = [...new Map(rows.map((row) => [row.key, row])).values()];
-    return distinct.sort((a, b) => severity(b.health.status) - severity(a.health.status) || byName(a.name, b.name));
+    return rows.sort((a, b) => severity(b.health.status) - severity(a.health.status) || byName(a.name, b.name));
   }
 
   /** A search also finds the instances of members that are gone. */
@@ -231,7 +233,7 @@ export class Services {
     this.#placeTabStop();
     this.#more.hidden = rows.length <= this.#limit;
     setText(this.#more, `Show more of ${count(rows.length)}`);
-    const all = this.#store.large ? this.#store.names.length : this.#store.services.size;
+    const all = this.#store.serviceNames().length;
     const narrowed = this.#isNarrowed();
     // Announce the number of results only while the user searches.
     setAttribute(this.#found, "role", narrowed ? "status" : null);
@@ -308,7 +310,7 @@ export class Services {
       open ? instanceCard(store, open) : missing ? h("p", { class: "empty" }, `${chosen.id} on ${chosen.node} is no longer registered.`) : null,
     );
     const fitting = this.#searched(service?.instances ?? []).filter((instance) => this.#fits(instance));
-    this.#instances.setEmpty(instances.length > 0 ? "No instance matches the search and the filter." : "");
+    this.#instances.setEmpty(instances.length > 0 ? "No registered instance matches the search and the filter." : "");
     setText(this.#instances.caption, `Instances of ${name}`);
     this.#instances.show(fitting);
   }
@@ -317,7 +319,7 @@ export class Services {
     const store = this.#store;
     const narrowed = this.#isNarrowed();
     const causes = narrowed ? [] : causesOf(store);
-    const problems = narrowed ? [] : unhealthyServices(store).sort(byUrgency);
+    const problems = unhealthyServices(store).filter((health) => this.#fitsService(health.report.service, health)).sort(byUrgency);
     const limit = parameter("all") === "" ? CAUSES_MAX : Infinity;
     for (const [element, isPlanned] of [[this.#card, false], [this.#planned, true]]) {
       const [services, hosts] = [problems, causes].map((all) => all.filter(({ status }) => (status === "maintenance") === isPlanned));
@@ -349,7 +351,7 @@ export class Services {
     }
     this.#attention.element.hidden = rows.length === 0 && problems.length + causes.length > 0;
     this.#attention.setEmpty(
-      !store.ready ? "" : narrowed ? "No instance matches." : store.doubt !== null ? `Unknown: ${store.doubt}.` : store.instances.size === 0 ? "Nothing is registered in this cluster yet. Try: shoal register web --port 8080" : "No instance needs attention.",
+      !store.ready ? "" : narrowed ? "No instance matches." : store.doubt !== null ? `Unknown: ${store.doubt}.` : store.serviceNames().length === 0 ? "Nothing is registered in this cluster yet. Try: shoal register web --port 8080" : "No instance needs attention.",
     );
     setText(this.#attention.caption, narrowed ? "Instances found" : "Instances that need attention");
     this.#attention.show(rows);

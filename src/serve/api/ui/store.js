@@ -146,6 +146,13 @@ export class Store {
     return this.nodeChecks.get(fold(node))?.get(NODE_DRAIN)?.notes ?? "";
   }
 
+  /** The names of all services, including those that have lost their last instance to a crash or with a host. */
+  serviceNames() {
+    const registered = this.large ? this.names : [...this.services.values()].map(({ name }) => name);
+    const lost = [...(this.healths?.values() ?? [])].filter(({ health, crashes }) => health === "vanished" || crashes).map(({ service }) => service);
+    return [...new Map([...lost, ...registered].map((name) => [fold(name), name])).values()];
+  }
+
   instanceCount() {
     return this.status?.catalog?.instances;
   }

@@ -4,7 +4,7 @@
 import { predicate, subject } from "./changes.js";
 import { h, icon, refill } from "./dom.js";
 import { byName, count, reason, since } from "./format.js";
-import { crashedCount, unhealthyServices } from "./health.js";
+import { crashedTotal, unhealthyServices } from "./health.js";
 import { tally } from "./store.js";
 
 /** @import { Store } from "./store.js" */
@@ -61,7 +61,7 @@ function serviceTiles(store) {
     ]);
     (status === "warning" ? degraded : unavailable).push(named("services", report.service, status, remarks.get(report.health) ?? words));
   }
-  const total = store.large ? store.names.length : store.services.size;
+  const total = store.serviceNames().length;
   /** @param {TilePart[]} names */
   const verdict = (names) => {
     if (store.doubt !== null) return [...shorten(names), { text: `${names.length > 0 ? "Others unknown" : "Unknown"}: ${store.doubt}` }];
@@ -126,7 +126,7 @@ function instanceTile(store) {
   const counts = tally(instances);
   /** @type {[number, string, string][]} */
   const groups = [
-    [unhealthyServices(store).reduce((sum, { report }) => sum + crashedCount(store, report), 0), "crashed", "critical"],
+    [crashedTotal(store), "crashed", "critical"],
     [counts.warning, "warning", "warning"],
     [counts.critical, "critical", "critical"],
     [counts.maintenance, "in maintenance", "maintenance"],
