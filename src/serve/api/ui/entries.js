@@ -110,8 +110,12 @@ export class EntryList {
   }
 
   #extend() {
+    const shown = this.#list.children.length;
     this.#limit *= 3;
     this.#draw();
+    const firstNew = this.#list.children[shown];
+    firstNew?.setAttribute("tabindex", "-1");
+    firstNew?.focus();
   }
 
   #draw() {

@@ -1,5 +1,6 @@
 // The table of instances, and the details of one instance with all its checks.
 
+import { isStartCheck } from "./changes.js";
 import { h, icon } from "./dom.js";
 import { byName, endpoint, fold, percent, plural, reason as inOneLine, since, withHostState } from "./format.js";
 import { badge } from "./header.js";
@@ -30,12 +31,17 @@ export function nodeChecks(store, node) {
   return [...(store.nodeChecks.get(fold(node))?.values() ?? [])];
 }
 
+/** The check to show while all pass. `shoal run` adds a heartbeat and a start check, which say less than the user's own. */
+export function mainCheck(checks) {
+  return checks.find(({ type }) => type !== "ttl") ?? checks.find(({ id }) => !isStartCheck(id)) ?? null;
+}
+
 /** The check with the worst status that affects the instance, including the checks of its node. A drain comes first. */
 function worstCheck(store, instance) {
   if (store.isDrained(instance.node)) return store.nodeChecks.get(fold(instance.node)).get("_node_maintenance");
   const own = [...instance.checks.values()];
   const all = [...own, ...nodeChecks(store, instance.node)].filter((check) => check.status !== "passing");
-  return all.sort((a, b) => severity(b.status) - severity(a.status))[0] ?? own[0] ?? null;
+  return all.sort((a, b) => severity(b.status) - severity(a.status))[0] ?? mainCheck(own);
 }
 
 /** Why an instance is in use although the agent of its node does not answer; `undefined` if the agent answers. */

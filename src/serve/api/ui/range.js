@@ -25,9 +25,9 @@ const LATEST_MS = 1e13 - 1;
  * Reads a local time as `shoal history` prints it, with today as the default date. Returns `NaN` for anything else.
  * @param {string} text
  */
-function parseTime(text) {
-  const [, day = date(Date.now()), time] = /^(?:(\d{4}-\d\d-\d\d)[ T])?(\d\d:\d\d(?::\d\d(?:\.\d+)?)?)$/.exec(text.trim()) ?? [];
-  const at = new Date(`${day}T${time}`).getTime();
+export function parseTime(text) {
+  const [, day = date(Date.now()), hour = "", rest] = /^(?:(\d{4}-\d\d-\d\d)[ T])?(\d\d?)(:\d\d(?::\d\d(?:\.\d+)?)?)$/.exec(text.trim()) ?? [];
+  const at = new Date(`${day}T${hour.padStart(2, "0")}${rest}`).getTime();
   return date(at) === day ? at : NaN;
 }
 

@@ -79,6 +79,7 @@ export class Services {
     this.#more = h("button", { type: "button", class: "more", onclick: () => {
       this.#limit += PAGE;
       this.#showList();
+      this.#focusService(this.#list.children[this.#limit - PAGE]?.firstChild);
     } });
     const table = (withService, caption, empty) =>
       new Table({
@@ -119,8 +120,12 @@ export class Services {
     const next = links[{ ArrowDown: at + 1, ArrowUp: at - 1, Home: 0, End: links.length - 1 }[event.key]];
     if (!next) return;
     event.preventDefault();
-    next.focus();
-    this.#tabStop = next.dataset.key;
+    this.#focusService(next);
+  }
+
+  #focusService(link) {
+    link?.focus();
+    this.#tabStop = link?.dataset.key;
     this.#placeTabStop();
   }
 

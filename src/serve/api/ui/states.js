@@ -123,6 +123,7 @@ export class StateTimeline {
     this.#more.addEventListener("click", () => {
       this.#limit *= 3;
       this.#draw();
+      if (this.#more.hidden) this.#plot.focus({ preventScroll: true });
     });
     this.#plot.addEventListener("keydown", (event) => this.#onKey(event));
     this.#plot.addEventListener("pointerdown", (event) => {
@@ -176,13 +177,16 @@ export class StateTimeline {
     this.#bars = [lookups, ...instances.slice(0, this.#limit)];
     this.#more.hidden = instances.length <= this.#limit;
     setText(this.#more, `Show more of ${count(instances.length)} instances`);
-    this.#names.replaceChildren(...this.#bars.map(({ name, node }) => h("div", { title: node && `${name} on ${node}` }, h("span", {}, name), node && h("span", { class: "muted" }, node))));
+    this.#names.replaceChildren(...this.#bars.map(({ name, node }) => h("div", {}, h("span", {}, name), node && h("span", { class: "muted" }, node))));
     const width = this.#plot.clientWidth;
     const labelMinMs = ((past.to - past.from) * LABEL_MIN_PX) / width;
     const tracks = this.#bars.map(({ segments }) =>
       segments.map(({ from, to, kind, label }) => this.#place(h("div", { class: `segment state-${kind}` }, to - from >= labelMinMs && label), from, to)),
     );
+    // Long names wrap instead of being cut, because they may differ anywhere.
+    const heights = [...this.#names.children].map((name) => name.getBoundingClientRect().height);
     this.#tracks.replaceChildren(...tracks.map((segments) => h("div", { class: "state-track" }, segments)));
+    for (const [row, height] of heights.entries()) this.#tracks.children[row].style.height = `${height}px`;
     this.#axis.replaceChildren(...ticksOf(past, width).map(({ at, label }) => this.#place(h("span", {}, label), at, at)));
     const used = LEGEND.filter(([kind]) => this.#tracks.querySelector(`.state-${kind}`));
     refill(this.#legend, used.join(), () => used.map(([kind, text]) => h("span", {}, h("i", { class: `swatch state-${kind}` }), text)));
@@ -271,8 +275,8 @@ export class StateTimeline {
     const at = this.#timeAt(clientX);
     const anchor = this.#timeAt(this.#pressedX ?? clientX);
     this.#place(this.#brush, Math.min(at, anchor), Math.max(at, anchor)).hidden = false;
-    const { left, top, width, height } = this.#plot.getBoundingClientRect();
-    const bar = this.#bars[Math.floor(((clientY - top) / height) * this.#bars.length)];
+    const { left, top, width } = this.#plot.getBoundingClientRect();
+    const bar = this.#bars[[...this.#tracks.children].findIndex((track) => clientY < track.getBoundingClientRect().bottom)];
     const segment = bar?.segments.find(({ from, to }) => from <= at && at < to);
     this.#tooltip.hidden = !segment || this.#pressedX !== null;
     if (!segment) return;

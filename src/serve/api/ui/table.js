@@ -79,6 +79,8 @@ export class Table {
     const turn = (by) => () => {
       this.#page += by;
       this.show(this.#rows);
+      // A disabled button loses the focus.
+      if (back.disabled || on.disabled) (back.disabled ? on : back).focus();
       this.element.scrollIntoView({ block: "nearest" });
     };
     const back = h("button", { type: "button", onclick: turn(-1) }, "Previous");
