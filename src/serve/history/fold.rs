@@ -214,13 +214,13 @@ fn mass_line(run: &[&HistoryEvent]) -> Option<HistoryEntry> {
         address: shared(|it| &it.address),
         ..first.clone()
     };
-    let text = format!("each {} ({names})", example.text_of_many());
+    let text = format!("{} ({names})", example.text_of_many());
     let mut line = summary_of(run, example.into());
     if shared(|it| &it.detail).is_empty() {
         line.detail = line.detail.map(|detail| format!("for example {detail}"));
     }
     line.previous.take_if(|previous| run.iter().any(|event| event.previous != *previous));
-    Some(HistoryEntry { subject: format!("{} {noun}", subjects.len()), text, ..line })
+    Some(HistoryEntry { subject: format!("each of {} {noun}", subjects.len()), text, ..line })
 }
 
 /// Adds the number of events and their end to a line. It keeps its author only if all have the same user.

@@ -48,7 +48,7 @@ fn mass_event_is_one_line_that_names_some() {
     assert_eq!(
         lines(events.collect()),
         [
-            "40 instances each has a check that is critical (web on n00, n01, n02, n03 and 36 more): for example error 0"
+            "each of 40 instances has a check that is critical (web on n00, n01, n02, n03 and 36 more): for example error 0"
         ]
     );
 }
