@@ -19,6 +19,12 @@ pub(super) const REJOINED: &str = "rejoined";
 pub(super) const CRASHED: &str = "crashed";
 /// The instance is still registered, but may not use its protected name.
 pub(super) const HIDDEN: &str = "hidden";
+/// The reason of a member's silence, or of a service's outage, that an operator has announced.
+const MAINTENANCE: &str = "maintenance";
+/// The reason of an instance that is registered as critical only because its command is not ready yet.
+const STARTING: &str = "starting";
+/// The ID prefix of the check that is critical until a command is ready.
+const START_CHECK_PREFIX: &str = "_start:";
 /// Open ports that an event lists.
 const PORTS_MAX: usize = 8;
 
@@ -136,7 +142,12 @@ impl HistoryEvent {
             _ => EventName::ServiceHealth,
         };
         let [previous, status] = [before, health].map(|it| it.map_or("", ServiceHealth::as_str).to_owned());
-        let reason = if view.size_of(service) == 0 { "empty" } else { "" }.to_owned();
+        let reason = match &report {
+            _ if view.size_of(service) == 0 => "empty",
+            Some(report) if report.drained => MAINTENANCE,
+            Some(_) | None => "",
+        }
+        .to_owned();
         let explained =
             report.filter(|report| report.health != ServiceHealth::Healthy || report.single_writer);
         let detail = explained.map(|report| report.reason).unwrap_or_default();
@@ -153,7 +164,15 @@ impl HistoryEvent {
         let mut event = Self::new(name, change.at_unix_ms);
         change.node.as_str().clone_into(&mut event.node);
         match &change.kind {
-            ChangeKind::MemberChanged(member) => event.describe_member(member),
+            ChangeKind::MemberChanged(member) => {
+                use EventName::{MemberFailed, MemberFlapping, MemberFound, MemberSilent, MemberSuspect};
+                event.describe_member(member);
+                if matches!(name, MemberSilent | MemberSuspect | MemberFailed | MemberFound | MemberFlapping)
+                    && node.is_some_and(|node| node.health() == Health::Maintenance)
+                {
+                    MAINTENANCE.clone_into(&mut event.reason);
+                }
+            }
             ChangeKind::MemberRemoved(_) => {}
             ChangeKind::InstanceAdded(instance, health) | ChangeKind::InstanceChanged(instance, health) => {
                 event.describe_instance(instance, node);
@@ -162,6 +181,10 @@ impl HistoryEvent {
                 // Only a last resort is worse than its worst check.
                 if *health == Health::Critical && cause.is_some_and(|check| check.health().is_usable()) {
                     LAST_RESORT.clone_into(&mut event.reason);
+                } else if name == EventName::InstanceRegistered
+                    && cause.is_some_and(|check| check.record.id().starts_with(START_CHECK_PREFIX))
+                {
+                    STARTING.clone_into(&mut event.reason);
                 }
             }
             ChangeKind::InstanceRemoved(instance) => event.describe_instance(instance, node),
@@ -286,7 +309,7 @@ impl HistoryEvent {
                 self.health_text()
             }
             EventName::CheckAdded => format!("check {check} was added, {status}"),
-            EventName::CheckPassing if check.starts_with("_start:") => "has started".into(),
+            EventName::CheckPassing if check.starts_with(START_CHECK_PREFIX) => "has started".into(),
             EventName::CheckPassing | EventName::CheckWarning | EventName::CheckCritical => {
                 format!("check {check} is {status}{flaps}")
             }
@@ -313,7 +336,7 @@ impl HistoryEvent {
         }
     }
 
-    /// Like [`Self::text`], after the word "each". The subjects have different checks and addresses.
+    /// Like [`Self::text`], for "each of" several subjects. The subjects have different checks and addresses.
     pub(super) fn text_of_many(&self) -> String {
         let text = self.text();
         match text.strip_prefix(&format!("check {} ", self.check)) {

@@ -108,9 +108,9 @@ export function eventTone(name, status) {
   return /^service-/.test(name) && status ? tone(status) : (EVENT_TONES[name] ?? tone(status));
 }
 
-/** The words for an event that maintenance explains. */
-export function plannedText(name, text) {
-  return name === "member-failed" ? "is down in maintenance" : `${text} during maintenance`;
+/** The words for an event that maintenance explains. The text of a folded line has names, so it stays. */
+export function plannedText(name, text, count = 1) {
+  return name === "member-failed" && count === 1 ? "is down in maintenance" : `${text} during maintenance`;
 }
 
 /**

@@ -33,7 +33,7 @@ function isDuringMaintenance({ event, reason }) {
  * @param {Entry} entry
  */
 export function textOf(entry) {
-  if (isDuringMaintenance(entry)) return plannedText(entry.event, entry.text);
+  if (isDuringMaintenance(entry)) return plannedText(entry.event, entry.text, entry.count);
   return isCrash(entry) ? "crashed" : entry.text;
 }
 

@@ -18,6 +18,7 @@ import { cluster, getJson, Refused } from "./api.js";
  * @property {string | null} [detail]
  * @property {string | null} [by]
  * @property {boolean} [late]
+ * @property {number} [count] The number of events that a folded line stands for.
  * @property {string} [tone] Only in the live feed.
  */
 

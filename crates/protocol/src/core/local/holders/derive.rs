@@ -254,7 +254,10 @@ impl<'a> Derivation<'a> {
 
     fn write_holder(&mut self, holder: &Holder, record: &ServiceRecord, has_defined_checks: bool) {
         let (id, facts) = (self.id, self.facts);
-        let waiting = format!("port {} does not answer yet", record.port);
+        let waiting = match record.port {
+            0 => "the command has not started yet".to_owned(),
+            port => format!("port {port} does not answer yet"),
+        };
         let waiting = (holder.phase == HolderPhase::Starting && holder.is_live()).then_some(waiting.as_str());
         if facts.definition.is_some() {
             self.write_defined_heartbeats(holder, waiting);
