@@ -4,8 +4,8 @@ use super::authors::ChangeAuthor;
 use super::difference;
 use super::event::HistoryEvent;
 use super::inbox::FeedItem;
-use crate::model::{CheckStatus, EntryKey, InstanceId, MemberStatus};
-use crate::view::{ChangeKind, EventName, MemberView, Observation, ReplacedRecord, View};
+use crate::model::{CheckStatus, EntryKey, Health, InstanceId, MemberStatus};
+use crate::view::{Change, ChangeKind, EventName, MemberView, Observation, ReplacedRecord, View};
 use nix::unistd::{Uid, User};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -112,6 +112,9 @@ impl Narrator {
         let change = &observation.change;
         let is_own = change.node.as_str() == views.own_name();
         let name = rename(observation, is_own, author.is_some(), context)?;
+        if name == EventName::InstanceHealth && stays_in_maintenance(change, views) {
+            return None;
+        }
         let node = views.both().into_iter().find_map(|view| view.node(change.node.as_str()));
         let mut event =
             HistoryEvent::of_change(name, change, node.map(|it| &**it), observation.cause.as_ref());
@@ -240,6 +243,15 @@ impl Narrator {
         };
         self.users.entry(uid).or_insert_with(look_up).clone()
     }
+}
+
+/// Whether the host of a drained instance has failed or returned. An event would date the drain at that moment.
+fn stays_in_maintenance(change: &Change, views: ViewPair<'_>) -> bool {
+    let ChangeKind::InstanceChanged(instance, Health::Maintenance) = &change.kind else { return false };
+    let node = change.node.as_str();
+    let [now, before] = views.both().map(|view| view.member(node).map(|known| known.member.status));
+    now != before
+        && views.before.node(node).is_some_and(|node| node.instance_health(instance) == Health::Maintenance)
 }
 
 /// The name under which the history lists an observation, if it does.

@@ -120,7 +120,8 @@ export function plannedText(name, text, count = 1) {
 export function describe(change, isDrained) {
   const { event: name, check, instance, member } = change;
   const isImplied = name === "check-of-agent" || name === "instance-node-updated" || (name === "check-added" && check.status === "passing");
-  if (isImplied) return null;
+  // The node's own event has the time of a drain. This one repeats when the host is switched off.
+  if (isImplied || (name === "instance-health" && instance.status === "maintenance")) return null;
   const said = { text: change.text, tone: eventTone(name, (check ?? instance ?? member)?.status) };
   if (isDrained && member && ["warn", "bad"].includes(said.tone)) Object.assign(said, { text: plannedText(name, said.text), tone: "quiet" });
   const isStarting = (check ? [check] : (instance?.checks ?? [])).map(readCheck).some(({ id, status }) => isStartCheck(id) && status === "critical");
