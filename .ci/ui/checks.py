@@ -8,6 +8,7 @@ from urllib.parse import urlencode
 
 from agents import Cluster, free_port, poll
 from browser import Browser
+from honesty import Honesty
 from incidents import Incidents
 from on_call import OnCall
 from page_checks import AGENT_GONE, CONTRAST, FOCUSED, NAMELESS, SHAPE, withholds_all_clear
@@ -561,6 +562,7 @@ class Checks:
             self.routing_and_timelines_tell_why_an_instance_is_not_used,
             *Incidents(self, free_port).stories(),
             *OnCall(self.cluster, self.browser, self.pictures).stories(),
+            *Honesty(self.cluster, self.browser, self.pictures).stories(),
             self.nothing_is_claimed_while_it_loads,
             self.the_keyboard_reaches_everything,
             self.a_slash_searches_and_escape_leaves,

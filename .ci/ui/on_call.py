@@ -319,7 +319,8 @@ class OnCall:
         shares = "[...document.querySelectorAll('td[data-column=share]')].map((e) => e.textContent).join()"
         with self._open(agent, "#/services/web/weighed/b-canary") as page:
             page.wait(f"{shares} === '95 %,5 %,'", "the shares")
-            expect_text(page, ".card", r"traffic\s+5 %")
+            expect_text(page, ".card", r"Share by weight\s+5 %\s+DNS address records ignore weights")
+            expect_text(page, ".detail", "only for callers that honour weights")
             self._picture(page, "shares")
             agent.register("web", ID="a-stable", Weights={"Passing": 5000, "Warning": 1})
             page.wait(f"{shares} === '>99.9 %,<0.1 %,'", "a tiny share")
@@ -343,11 +344,15 @@ class OnCall:
 
             os.kill(server, signal.SIGKILL)
 
-            crash = r"web-2 on crashing was killed by signal 9 at .*\d\d:\d\d:\d\d.*shoal dismiss web"
+            crash = r"web-2 on crashing was killed by signal 9, noticed at .*\d\d:\d\d:\d\d.*shoal dismiss web"
             expect_text(page, "a.service.is-warning", "1/2")
             expect_text(page, ".tile-degraded", r"web \(1/2\)")
             expect_text(page, ".tile-change", "web-2 crashed")
             expect_text(page, ".causes .crashes", crash)
+            page.wait("document.title.includes('1 crashed')", "the title")
+            for choice in ["attention", "critical", ""]:
+                enter(page, "#service-filter", choice)
+                expect_text(page, ".causes .crashes", crash)
             self._picture(page, "crash-overview")
             press(page, "a.service")
             expect_text(page, ".about .crashes", crash)
