@@ -185,8 +185,8 @@ class Checks:
             agent.register("pay", ID=name)
         far.register("pay", ID="pay-spare", Meta={"shoal-priority": "1"})
         page = self.browser.page(f"{base}/ui/#/services/pay", height=900)
-        page.wait(f"{row('pay-spare')}.includes('no: standby') && {row('pay-spare')}.includes('priority 1')", "the standby")
-        page.wait(f"{row('pay-far')}.includes('no: other zone') && {row('pay-far')}.includes('zone b')", "the other zone")
+        page.wait(f"{row('pay-spare')}.includes('no: on standby') && {row('pay-spare')}.includes('priority 1')", "the standby")
+        page.wait(f"{row('pay-far')}.includes('no: in another zone') && {row('pay-far')}.includes('zone b')", "the other zone")
         page.wait(f"{row('pay-near')}.includes('yes')", "the near one")
         here.put("/v1/agent/service/maintenance/pay-here?enable=true&reason=new%20disks")
         timeline = "document.querySelector('.timeline').innerText"
@@ -195,7 +195,7 @@ class Checks:
         near.put("/v1/agent/service/register", {"Name": "batch"})
         poll("batch", lambda: here.get("/v1/catalog/service/batch"))
         with near.paused():
-            page.wait(f"{row('pay-near')}.includes('no: host silent')", "the silent host")
+            page.wait(f"{row('pay-near')}.includes('no: on a silent host')", "the silent host")
             page.wait(f"{timeline}.includes('near was reported silent') && {timeline}.includes('near was marked failed')", "its failure")
             self.picture(page, "timeline")
             self.goto(page, "#/services/batch")
@@ -540,13 +540,23 @@ class Checks:
         rows = "document.querySelectorAll('.master tbody tr').length"
         page.wait(f"{members}?.includes('5 failed') && {rows} === 6", "the failures", patience=60)
         page.wait(withholds_all_clear("cut off"), "no all-clear without most members")
-        page.eval("{ const now = Date.now; Date.now = () => now() + 6 * 60 * 1000; }")
-        page.wait(f"{members}.includes('5 gone') && !{members}.includes('failed') && {rows} === 1", "they are folded")
+        # This story cannot advance the agent's clock, so it edits the polled list as five minutes would. The stream stays silent.
+        page.eval("""{
+            const real = fetch;
+            window.fetch = async (path, options) => {
+                const response = await real(path, options);
+                if (path !== '/v1/shoal/members') return response;
+                return Response.json((await response.json()).map((m) => ({ ...m, gone: m.gone === false && m.status === 'failed' })));
+            };
+        }""")
+        self.goto(page, "#/events")
+        page.wait(f"{members}.includes('5 gone') && !{members}.includes('failed')", "they are folded in any view", patience=20)
+        self.goto(page, "#/members")
+        page.wait(f"{rows} === 1", "and in the list")
         self.picture(page, "gone")
         page.eval("{ const state = document.querySelector('#member-state'); state.value = 'gone'; state.dispatchEvent(new Event('change')); }")
         page.wait(f"{rows} === 5", "they can be listed")
         self.goto(page, "#/services/web")
-        # The health of the service follows the agent's clock, which this story cannot advance.
         page.wait("document.querySelector('main').innerText.includes('5 on members that are gone')", "their instances are folded")
         page.wait("document.querySelector('[data-key=only-there]')?.textContent.includes('unavailable')", "those of a lost service are not")
         self.picture(page, "gone-instances")

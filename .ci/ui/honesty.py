@@ -47,6 +47,7 @@ class Honesty(OnCall):
             self.frozen_agent_dates_the_page_by_its_last_response,
             self.vanished_service_is_in_the_title_the_filter_and_the_totals,
             self.long_timelines_stay_readable_and_keep_the_focus,
+            self.every_view_gives_the_agents_counts_and_causes,
         ]
 
     def drained_hosts_are_never_red(self) -> None:
@@ -58,7 +59,7 @@ class Honesty(OnCall):
         first.register("wiki")
         poll("coordinates", lambda: len(here.get("/v1/coordinate/nodes")) == 4)
         with self._open(here, "#/members/patch-1") as page:
-            expect_text(page, ".detail", "2 instances")
+            expect_text(page, ".detail", "Instances: 2 of 2 returned")
             first.put("/v1/agent/maintenance?enable=true&reason=kernel")
             here.put("/v1/shoal/drains/patch-2?force&reason=kernel")
             expect_text(page, ".tile-members", "2 in maintenance")
@@ -89,7 +90,9 @@ class Honesty(OnCall):
                 self._picture(page, f"switched-off-{number}")
                 expect_nothing_red(page)
                 assert not re.search("Unknown|partition", page.eval("document.body.innerText")), route
-            repeated = [entry for entry in here.get("/v1/shoal/history?service=wiki") if entry["event"] == "instance-health"]
+            repeated = [
+                entry for entry in here.get("/v1/shoal/history?service=wiki") if entry["event"] == "instance-health"
+            ]
             assert len(repeated) == 1, "the power-off must not date the drain"
             expect_text(page, ".tile-change", "is down in maintenance")
             page.eval("location.hash = '#/services/wiki'")
@@ -202,3 +205,48 @@ class Honesty(OnCall):
                 agent.put(f"/v1/agent/service/deregister/other-{number}")
             page.eval("location.hash = '#/events?q=e'")
             expect_focus_after(".events-view .more", ".event:nth-child(501)")
+
+    def every_view_gives_the_agents_counts_and_causes(self) -> None:
+        """A cause that the page has never heard of is shown like the others."""
+        agent = self._start("judge")
+        agent.register("web", ID="web-1")
+        agent.register("web", ID="web-2", Check={"TTL": "3600s", "Status": "warning"})
+        agent.register("web", ID="web-3", Check={"TTL": "3600s", "Status": "critical"})
+        agent.register("web", ID="web-4")
+        agent.put("/v1/agent/service/maintenance/web-4?enable=true")
+        counts = "2 of 4 returned (1 with a warning), 1 critical, 1 in maintenance"
+        assert agent.get("/v1/shoal/services")[0]["reason"] == counts
+        with self._open(agent, "#/services") as page:
+            expect_text(page, "a.service", "2 of 4 returned.*1 critical, 1 in maintenance, 1 with a warning")
+            expect_text(page, ".tile-instances", "2 of 4 returned")
+            expect_text(page, ".tile-degraded", "2 of 4 returned")
+            expect_names(page, ".detail .instance-rows tbody th a", ["web-2", "web-3"])
+            for number, (route, selector, text) in enumerate(
+                [
+                    ("#/services", ".causes", counts),
+                    ("#/members/judge", ".detail", counts),
+                    ("#/callers/service/web", ".impact", counts),
+                    ("#/services/web", ".about", counts),
+                    ("#/services/web/judge/web-4", ".card", "no: in maintenance"),
+                ]
+            ):
+                page.eval(f"location.hash = '{route}'")
+                expect_text(page, selector, re.escape(text))
+                self._picture(page, f"counts-{number}")
+
+            page.eval("""{
+                const real = fetch;
+                const novel = { cause: 'eclipse', label: 'in an eclipse', why: 'the moon hides it', problem: true };
+                window.fetch = async (path, options) => {
+                    const response = await real(path, options);
+                    if (!path.includes('routing?causes')) return response;
+                    const rows = await response.json();
+                    return Response.json(rows.map((row) => (row.id === 'web-4' ? { ...row, ...novel } : row)));
+                };
+            }""")
+            agent.register("other")
+            expect_text(page, ".card", "no: in an eclipse.*because the moon hides it")
+            expect_text(page, "a.service.is-warning", "1 in an eclipse")
+            expect_text(page, ".tile-instances", "1 in an eclipse")
+            page.eval("location.hash = '#/services?status=attention'")
+            expect_names(page, ".detail .instance-rows tbody th a", ["web-2", "web-3", "web-4"])

@@ -177,8 +177,8 @@ class Incidents:
         first.register("pg", SingleWriter=True)
         second.register("pg", SingleWriter=True, Check={"TTL": "3600s", "Status": "critical"})
         page = self._open("#/services/pg")
-        expect_text(page, ".about", "healthy.*1 not the writer.*the writer is pg on pg-1")
-        expect_bar(page, 2, "(critical )?secondary")
+        expect_text(page, ".about", "healthy.*the writer is pg on pg-1: 1 of 2 returned, 1 not the writer")
+        expect_bar(page, 2, "(critical )?expected")
         red = "'#summary .is-critical, .service.is-critical, .badge.is-critical, .fill-critical'"
         assert not page.eval(f"document.querySelector({red}) || document.title.includes('critical')")
         self._check_appearance(page, "writer")

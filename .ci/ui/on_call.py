@@ -155,9 +155,9 @@ class OnCall:
             page.wait(element("#cluster-choice [value=eu]"), "the choice of clusters")
             page.eval(f"{element('#cluster-choice')}.value = 'eu'")
             page.eval(f"{element('#cluster-choice')}.dispatchEvent(new Event('change'))")
-            expect_text(page, ".about", "1 passing")
+            expect_text(page, ".about", "healthy.*1 of 1 returned")
             reload(page)
-            expect_text(page, ".about", "1 passing")
+            expect_text(page, ".about", "healthy.*1 of 1 returned")
             press(page, "#tab-events")
             expect_text(page, ".events-view", "0 events in the live feed")
 
@@ -276,7 +276,7 @@ class OnCall:
         for agent in (here, broken):
             agent.register("halved", OnAgentFailure="critical")
         with self._open(here, "#/services") as page:
-            expect_text(page, ".tile-instances", "27 passing")
+            expect_text(page, ".tile-instances", "27 of 27 returned")
             drained.put("/v1/agent/maintenance?enable=true&reason=new+disks")
             expect_text(page, ".tile-members", "1 in maintenance")
             broken.kill()
@@ -340,13 +340,13 @@ class OnCall:
             assert holder.stdout is not None
             server = int(holder.stdout.readline())
             page = stack.enter_context(self._open(agent, "#/services"))
-            expect_text(page, "a.service.is-passing", "2/2")
+            expect_text(page, "a.service.is-passing", "2 of 2 returned")
 
             os.kill(server, signal.SIGKILL)
 
             crash = r"web-2 on crashing was killed by signal 9, noticed at .*\d\d:\d\d:\d\d.*shoal dismiss web"
-            expect_text(page, "a.service.is-warning", "1/2")
-            expect_text(page, ".tile-degraded", r"web \(1/2\)")
+            expect_text(page, "a.service.is-warning", "1 of 1 returned.*1 crashed")
+            expect_text(page, ".tile-degraded", r"web \(1 crashed\)")
             expect_text(page, ".tile-change", "web-2 crashed")
             expect_text(page, ".causes .crashes", crash)
             page.wait("document.title.includes('1 crashed')", "the title")
@@ -361,5 +361,5 @@ class OnCall:
             assert "deregistered" not in page.eval("document.body.innerText")
 
             subprocess.run([self.cluster.binary, "dismiss", "web"], env=environment, check=True, capture_output=True)
-            expect_text(page, "a.service.is-passing", "1/1")
+            expect_text(page, "a.service.is-passing", "1 of 1 returned$")
             assert page.eval(f"{element('.crashes')} === null")

@@ -15,7 +15,7 @@ function statusAt(id, at) {
 
 function instanceAt(id, at) {
   const status = statusAt(id, at);
-  return { node: "n", id, status, tags: [], returned: status === "passing", left_out: null };
+  return { node: "n", id, status, tags: [], returned: status === "passing", problem: status === "critical" };
 }
 
 /** The bars of both instances, if at most `budget` past states can be read. */

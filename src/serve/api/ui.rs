@@ -54,6 +54,7 @@ const FILES: &[File] = files![
     "header.js",
     "summary.js",
     "health.js",
+    "routing.js",
     "access.js",
     "services.js",
     "attention.js",

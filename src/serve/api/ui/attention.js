@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 import { byName, fold, plural, reason, since } from "./format.js";
 import { badge } from "./header.js";
 import { link, nodeChecks } from "./instances.js";
-import { severity } from "./store.js";
+import { hasProblem, severity } from "./store.js";
 
 /** @import { Crash, HealthReport, ServiceHealth } from "./health.js" */
 /** @import { Store } from "./store.js" */
@@ -60,7 +60,7 @@ export function causesOf(store) {
   const byNode = new Map(causes.map((cause) => [fold(cause.node), cause]));
   for (const instance of store.instances.values()) {
     const cause = byNode.get(fold(instance.node));
-    if (cause && (instance.status !== "passing" || store.isAvoided(instance))) cause.on += 1;
+    if (cause && (instance.status !== "passing" || hasProblem(instance))) cause.on += 1;
   }
   return causes.sort((a, b) => severity(b.status) - severity(a.status) || byName(a.node, b.node));
 }

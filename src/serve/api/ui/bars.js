@@ -1,9 +1,9 @@
 // Turns the past of a service into the bars of its state timeline: one for what callers got, and one for each instance.
 
 import { byName, endpoint, fold, plural, reason } from "./format.js";
-import { HEALTHS, isSecondary } from "./health.js";
+import { HEALTHS } from "./health.js";
 import { whyNotCovered } from "./history.js";
-import { LEFT_OUT } from "./instances.js";
+import { statusOf } from "./routing.js";
 
 /** @import { PastInstance, PastInstances } from "./history.js" */
 /** @import { Interval } from "./range.js" */
@@ -17,7 +17,6 @@ import { LEFT_OUT } from "./instances.js";
 /** @typedef {{ name: string, node: string, segments: Segment[] }} Bar */
 
 const NAMES_MAX = 2;
-const EXCLUSIONS = new Map(Object.entries(LEFT_OUT));
 /** @type {BarState} */
 const UNREAD = { kind: "unread", label: "many changes", details: ["Zoom in, or select a moment."], signature: "unread" };
 
@@ -40,17 +39,13 @@ function unknown(why) {
  * @returns {BarState}
  */
 function instanceState(instance, past) {
-  const { status, left_out: exclusion, priority, weight, tags } = instance;
-  let kind = status;
-  let label = status;
-  if (isSecondary(instance, past)) {
-    kind = "secondary";
-    label = "not the writer";
-  } else if (exclusion !== null && exclusion !== status) {
-    kind = ["silent", "flapping", "unchecked"].includes(exclusion) ? "avoided" : "excluded";
-    label = EXCLUSIONS.get(exclusion) ?? exclusion;
-  } else if (status === "passing" && instance.reason) {
-    kind = "agentless";
+  const { status, returned, problem, priority, weight, tags } = instance;
+  let kind = statusOf(instance);
+  let label = instance.label ?? status;
+  if (!returned && (status === "passing" || status === "warning")) {
+    kind = problem ? "avoided" : "excluded";
+  } else if (status === "passing" && (problem || instance.reason)) {
+    kind = "doubtful";
   } else if (status === "passing" && past?.health === "standby") {
     kind = "standby";
   }

@@ -77,7 +77,7 @@ export function readInstance(raw) {
 
 export function readMember(raw) {
   const tags = Object.entries(raw.tags ?? {}).map(([key, value]) => `${key}=${value}`);
-  return { ...raw, tags: readMap(raw.tags), in_use: readMap(raw.in_use), key: fold(raw.name), words: searchable([raw.name, raw.address, raw.status, ...tags].join("\n")) };
+  return { ...raw, tags: readMap(raw.tags), key: fold(raw.name), words: searchable([raw.name, raw.address, raw.status, ...tags].join("\n")) };
 }
 
 /** The tones of events that their status does not give. */

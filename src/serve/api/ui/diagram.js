@@ -4,6 +4,7 @@ import { setAttribute, setText, svg } from "./dom.js";
 import { source, target, vertexHealth } from "./graph.js";
 import { arrange } from "./layout.js";
 import { Viewport } from "./viewport.js";
+import { countsText } from "./routing.js";
 
 /** @import { DependencyGraph, Edge, Vertex } from "./graph.js" */
 /** @import { Store } from "./store.js" */
@@ -82,12 +83,12 @@ export class DependencyDiagram {
     };
     for (const { vertex, element } of this.#boxes) {
       const { key, kind, name } = vertex;
-      const { status, words, usable, all } = vertexHealth(store, vertex);
+      const { status, words, counts } = vertexHealth(store, vertex);
       const isSelected = key === selected?.key;
       setAttribute(element, "class", `box is-${kind} is-${status} ${isSelected ? "is-selected" : relation(key, key)}`);
       setAttribute(element, "href", isSelected ? "#/callers" : `#/callers/${key}`);
       setAttribute(element.querySelector("use"), "href", `#i-${status === "unknown" ? "note" : status}`);
-      const health = status === "unknown" ? "health unknown" : `${words}, ${usable} of ${all} instances usable`;
+      const health = status === "unknown" ? "health unknown" : words + (counts ? `, ${countsText(counts)}` : "");
       setText(element.querySelector("title"), kind === "host" ? `programs on ${name}` : `${name}: ${health}`);
     }
     for (const { edge, element } of this.#arrows) {

@@ -28,7 +28,7 @@ const DOUBTS = {
 };
 
 /** A status with its symbol, and with another word if `word` is given. */
-export function badge(status, word = status === "secondary" ? "not the writer" : status) {
+export function badge(status, word = status === "expected" ? "excluded" : status) {
   return h("span", { class: `badge is-${status}` }, icon(status), h("span", {}, word));
 }
 
@@ -48,7 +48,7 @@ export function troubleOf(store) {
     [memberCounts(store).failed, "failed"],
     ...[...Map.groupBy(outages, ({ words }) => words)].map(([words, services]) => [services.length, words]),
     [crashedTotal(store), "crashed"],
-    [store.present(store.instances).filter(({ status }) => status === "critical").length, "critical"],
+    [[...store.instances.values()].filter(({ status }) => status === "critical").length, "critical"],
   ];
   return [...(store.doubt === null ? [] : ["stale"]), ...counts.filter(([n]) => n > 0).map(([n, word]) => `${count(n)} ${word}`)];
 }

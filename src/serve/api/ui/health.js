@@ -1,9 +1,9 @@
 // The health of a whole service. The agent computes it, and this module only gives it words and a colour.
 
 import { fold } from "./format.js";
-import { tally } from "./store.js";
+import { tally } from "./routing.js";
 
-/** @import { PastInstance, PastInstances } from "./history.js" */
+/** @import { ReturnedCounts } from "./routing.js" */
 /** @import { Store } from "./store.js" */
 
 /**
@@ -13,8 +13,6 @@ import { tally } from "./store.js";
  * @property {string} health
  * @property {string} reason
  * @property {number} since_unix_ms
- * @property {number} instances
- * @property {number} usable
  * @property {boolean} single_writer
  * @property {boolean} drained
  * @property {Crash[]} [crashes] Those that are not yet replaced or dismissed.
@@ -26,8 +24,7 @@ import { tally } from "./store.js";
  * @typedef {object} ServiceHealth
  * @property {string} status The status whose symbol and colour it has, or `unknown`.
  * @property {string} words
- * @property {number} usable
- * @property {number} all
+ * @property {ReturnedCounts | null} counts `null` if the page lacks the instances or their routing.
  * @property {HealthReport} [report] Only if the service is not healthy, or has a single writer.
  */
 
@@ -43,7 +40,7 @@ export const HEALTHS = new Map([
 ]);
 
 /** @type {ServiceHealth} */
-export const UNKNOWN_HEALTH = { status: "unknown", words: "unknown", usable: 0, all: 0 };
+export const UNKNOWN_HEALTH = { status: "unknown", words: "unknown", counts: null };
 
 /**
  * The number of a service's crashed instances that are no longer registered, and so are missing from all other counts.
@@ -61,12 +58,21 @@ export function crashedTotal(store) {
 
 /**
  * @param {Store} store
+ * @param {string} name
+ */
+function countsOf(store, name) {
+  const service = store.services.get(fold(name));
+  return service ? tally(service.instances.values()) : null;
+}
+
+/**
+ * @param {Store} store
  * @param {HealthReport} report
  * @returns {ServiceHealth}
  */
 function ofReport(store, report) {
   const { words, status } = HEALTHS.get(report.health) ?? { words: report.health, status: "warning" };
-  return { words, status: report.drained ? "maintenance" : status, usable: report.usable, all: report.instances + crashedCount(store, report), report };
+  return { words, status: report.drained ? "maintenance" : status, counts: countsOf(store, report.service), report };
 }
 
 /**
@@ -87,18 +93,7 @@ export function unhealthyServices(store) {
 export function serviceHealth(store, name) {
   const report = store.healths?.get(fold(name));
   if (report && (report.health !== "healthy" || store.doubt === null)) return ofReport(store, report);
-  if (!store.ready || store.healths === null || store.doubt !== null) return UNKNOWN_HEALTH;
-  const service = store.services.get(fold(name));
-  if (!service) return store.large ? UNKNOWN_HEALTH : { ...UNKNOWN_HEALTH, status: "critical", words: "not registered" };
-  const { passing, all } = tally(store.present(service.instances));
-  return { status: "passing", words: "healthy", usable: passing, all };
-}
-
-/**
- * Whether an instance was critical only as the peer of a single writer.
- * @param {PastInstance} instance
- * @param {PastInstances | null} past
- */
-export function isSecondary(instance, past) {
-  return instance.status === "critical" && past?.single_writer === true && HEALTHS.get(past.health ?? "")?.status !== "critical";
+  if (!store.ready || store.healths === null || store.doubt !== null) return { ...UNKNOWN_HEALTH, counts: countsOf(store, name) };
+  if (!store.services.has(fold(name))) return store.large ? UNKNOWN_HEALTH : { ...UNKNOWN_HEALTH, status: "critical", words: "not registered" };
+  return { status: "passing", words: "healthy", counts: countsOf(store, name) };
 }

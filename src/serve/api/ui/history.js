@@ -33,13 +33,15 @@ import { cluster, getJson, Refused } from "./api.js";
  * @property {string} status
  * @property {string | null} reason
  * @property {boolean} returned
- * @property {string | null} left_out
+ * @property {string} verdict
+ * @property {string | null} label
+ * @property {boolean} problem
  * @property {string | null} why
  * @property {number} priority
  * @property {number} weight
  */
 
-/** @typedef {{ at_unix_ms: number, instances: PastInstance[] | null, health?: string, single_writer?: boolean, not_covered: string | null, gap: Entry | null }} PastInstances */
+/** @typedef {{ at_unix_ms: number, instances: PastInstance[] | null, health?: string, not_covered: string | null, gap: Entry | null }} PastInstances */
 
 export const ENTRIES_MAX = 5000;
 const PATIENCE_MS = 20000;

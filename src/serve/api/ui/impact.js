@@ -5,6 +5,7 @@ import { h, icon, refill } from "./dom.js";
 import { byName, count, hasWords, plural, searchable } from "./format.js";
 import { source, target, vertexHealth, vertexOf } from "./graph.js";
 import { link } from "./instances.js";
+import { countsText, ratioText } from "./routing.js";
 import { severity } from "./store.js";
 
 /** @import { DependencyGraph, Edge, Reached, Vertex } from "./graph.js" */
@@ -16,9 +17,9 @@ import { severity } from "./store.js";
 const ROWS_MAX = 200;
 
 /** @param {ImpactRow} row */
-function drawRow({ key, kind, name, status, words, usable, all, remark }) {
+function drawRow({ key, kind, name, status, words, counts, remark }) {
   const isKnown = status !== "unknown";
-  const sum = [kind !== "service" && kind, remark, isKnown && `${count(usable)}/${count(all)}`].filter(Boolean).join(" · ");
+  const sum = [kind !== "service" && kind, remark, counts && ratioText(counts)].filter(Boolean).join(" · ");
   const mark = h("span", { class: "service-state" }, icon(isKnown ? status : "note"), h("span", { class: "visually-hidden" }, `${words}: `));
   return h("li", {}, h("a", { class: `service is-${status}`, href: `#/callers/${key}` }, mark, h("span", { class: "service-name" }, name), h("span", { class: "service-sum" }, sum)));
 }
@@ -79,7 +80,7 @@ export class ImpactList {
         "div",
         { class: "impact-head" },
         h("div", { class: "card-head" }, h("h3", {}, row.name), h("a", { class: "close", href: "#/callers", "aria-label": "Clear the selection" }, icon("close"))),
-        row.status !== "unknown" && h("p", { class: `part is-${row.status}` }, icon(row.status), `${row.words}, ${count(row.usable)} of ${plural(row.all, "instance")} usable`),
+        row.status !== "unknown" && h("p", { class: `part is-${row.status}` }, icon(row.status), row.words, row.counts && `: ${countsText(row.counts)}`),
         isProxy && h("p", { class: "muted" }, "Its lookups as a proxy or monitor are folded."),
         row.kind === "service" && link("services", row.name, "Instances and timeline"),
         row.kind === "host" && link("members", row.name, "Member details"),

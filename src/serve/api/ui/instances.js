@@ -4,6 +4,7 @@ import { isStartCheck } from "./changes.js";
 import { h, icon } from "./dom.js";
 import { byName, endpoint, fold, percent, plural, reason as inOneLine, since, withHostState } from "./format.js";
 import { badge } from "./header.js";
+import { returnedText, toneOf } from "./routing.js";
 import { severity } from "./store.js";
 
 /** A link to another view. The name is encoded in the address. */
@@ -36,45 +37,31 @@ export function mainCheck(checks) {
   return checks.find(({ type }) => type !== "ttl") ?? checks.find(({ id }) => !isStartCheck(id)) ?? null;
 }
 
-/** The check with the worst status that affects the instance, including the checks of its node. A drain comes first. */
-function worstCheck(store, instance) {
-  if (store.isDrained(instance.node)) return store.nodeChecks.get(fold(instance.node)).get("_node_maintenance");
-  const own = [...instance.checks.values()];
-  const all = [...own, ...nodeChecks(store, instance.node)].filter((check) => check.status !== "passing");
-  return all.sort((a, b) => severity(b.status) - severity(a.status))[0] ?? mainCheck(own);
-}
-
-/** Why an instance is in use although the agent of its node does not answer; `undefined` if the agent answers. */
-function inUseBecause(store, instance) {
-  return instance.health === "maintenance" ? undefined : store.members.get(fold(instance.node))?.in_use.get(instance.id);
-}
-
-function reason(store, instance) {
-  const kept = inUseBecause(store, instance);
-  if (kept !== undefined) return { name: "", text: inOneLine(kept), output: kept, isNotes: false };
-  const check = worstCheck(store, instance);
+/** The agent's reason for the status of an instance, or else the output of its main check. */
+function reason(store, { routing, health, checks, node }) {
+  if (routing === null && health !== "passing") return { name: "", text: "…", output: "", isNotes: true };
+  if (routing?.reason) {
+    const failing = [...checks.values(), ...nodeChecks(store, node)].filter(({ status }) => status !== "passing" && status === health);
+    const [first] = failing;
+    const name = failing.length > 1 ? plural(failing.length, "check") : first && `${first.name || first.id}${first.since > 0 ? `, since at least ${since(first.since)}` : ""}`;
+    return { name, text: inOneLine(routing.reason), output: routing.reason, isNotes: false };
+  }
+  const check = mainCheck([...checks.values()]);
   if (check === null) return { name: "", text: "no checks", output: "", isNotes: true };
   const output = check.output || check.notes;
-  const began = check.status !== "passing" && check.since > 0 ? `, since at least ${since(check.since)}` : "";
-  return { name: (check.name || check.id) + began, text: inOneLine(output), output, isNotes: !check.output };
+  return { name: check.name || check.id, text: inOneLine(output), output, isNotes: !check.output };
 }
 
-/** Short forms of the agent's reasons, for a cell. */
-export const LEFT_OUT = { standby: "standby", silent: "host silent", flapping: "host flapping", zone: "other zone", overflow: "zone is full" };
-
-/** Whether callers on the agent's host get an instance. `inFull` adds the whole reason instead of the short one. */
-function routingOf(store, instance, inFull = false) {
-  const routing = store.routingOf(instance);
+/** Whether callers on the agent's host get an instance. */
+function routingOf({ routing }) {
   if (routing === null) return h("span", { class: "muted" }, "…");
-  if (routing.returned) return h("span", { class: "routing" }, instance.isLastResort ? "yes, as a last resort" : "yes");
-  const why = inFull ? routing.why : (LEFT_OUT[routing.left_out] ?? routing.why);
-  return h("span", { class: `routing is-${store.isAvoided(instance) ? "avoided" : "excluded"}`, title: routing.why }, why ? `no: ${why}` : "no");
+  return h("span", { class: routing.label ? `routing is-${toneOf(routing)}` : "routing", title: routing.why }, returnedText(routing));
 }
 
 /** The instance's share of the total weight that lookups return; empty if they exclude it. */
 function shareOf(store, instance) {
   const share = store.shares.get(instance.key);
-  return share !== undefined && store.routingOf(instance)?.returned ? percent(share) : "";
+  return share !== undefined && instance.routing?.returned ? percent(share) : "";
 }
 
 function placeOf({ zone, priority }) {
@@ -125,9 +112,9 @@ export function columns(store, { withService }) {
       id: "returned",
       label: "Returned",
       class: "tight",
-      value: (i) => `${i.status} ${JSON.stringify(store.routingOf(i))}`,
-      cell: (i) => routingOf(store, i),
-      order: (a, b) => Number(store.routingOf(b)?.returned ?? 0) - Number(store.routingOf(a)?.returned ?? 0) || byName(a.id, b.id),
+      value: (i) => JSON.stringify(i.routing),
+      cell: (i) => routingOf(i),
+      order: (a, b) => Number(b.routing?.returned ?? 0) - Number(a.routing?.returned ?? 0) || byName(a.id, b.id),
     },
     ...(withService ? [] : [share]),
     {
@@ -159,15 +146,16 @@ export function columns(store, { withService }) {
   ];
 }
 
-/** A check with all its details. One that fails during maintenance is expected to, so it is not red. */
-export function checkItem(check, isInMaintenance) {
-  const isExpected = isInMaintenance && severity(check.status) > severity("maintenance");
+/** A check with all its details. It is not red if the status of its instance or member, `ownerStatus`, expects it to fail. */
+export function checkItem(check, ownerStatus) {
+  const isExpected = ["maintenance", "expected"].includes(ownerStatus) && severity(check.status) >= severity("warning");
   const isDown = isExpected && check.id === "serfHealth";
-  const status = isExpected ? "maintenance" : check.status;
+  const status = isExpected ? ownerStatus : check.status;
+  const word = isExpected ? `${isDown ? "down" : "failing"} ${status === "maintenance" ? "in maintenance" : "as expected"}` : status;
   return h(
     "li",
     { class: `check is-${status}` },
-    h("div", { class: "check-head" }, badge(status, isExpected ? `${isDown ? "down" : "failing"} in maintenance` : status), h("strong", {}, check.name || check.id), check.since > 0 && check.status !== "passing" && h("span", { class: "muted" }, `since at least ${since(check.since)}`), check.type && check.type !== status && h("span", { class: "muted" }, check.type), h("span", { class: "mono muted" }, check.id)),
+    h("div", { class: "check-head" }, badge(status, word), h("strong", {}, check.name || check.id), check.since > 0 && check.status !== "passing" && h("span", { class: "muted" }, `since at least ${since(check.since)}`), check.type && check.type !== status && h("span", { class: "muted" }, check.type), h("span", { class: "mono muted" }, check.id)),
     check.notes && h("p", { class: "notes" }, check.notes),
     check.output && !isDown ? h("pre", { class: "output", tabindex: "0", "aria-label": `Output of ${check.name || check.id}` }, withHostState(check.output)) : null,
   );
@@ -179,12 +167,12 @@ const order = (a, b) => severity(b.status) - severity(a.status) || byName(a.id, 
 export function instanceCard(store, instance) {
   const node = nodeChecks(store, instance.node).sort(order);
   const own = [...instance.checks.values()].sort(order);
-  const item = (check) => checkItem(check, instance.health === "maintenance");
-  const weights = instance.weights;
+  const item = (check) => checkItem(check, instance.status);
+  const { routing, weights } = instance;
   const container = instance.meta.get("container");
   const image = instance.meta.get("image");
   const facts = [
-    ["Returned to callers here", routingOf(store, instance, true)],
+    ["Returned to callers here", [routingOf(instance), routing?.why && h("span", { class: "muted" }, `because ${routing.why}`)]],
     shareOf(store, instance) && ["Share by weight", [shareOf(store, instance), h("span", { class: "muted" }, "DNS address records ignore weights")]],
     ["Node", link("members", instance.node)],
     instance.zone && ["Zone", instance.zone],
@@ -193,7 +181,7 @@ export function instanceCard(store, instance) {
     ["Address", h("span", { class: "mono" }, address(instance.socket || endpoint(instance.address, instance.port)))],
     ["Tags", tags(instance.tags) ?? "–"],
     ["Meta", pairs(instance.meta) ?? "–"],
-    inUseBecause(store, instance) && ["In use", withHostState(inUseBecause(store, instance))],
+    routing?.returned && routing.reason && ["Reason", inOneLine(routing.reason)],
     weights && ["Weights", `${weights.Passing} passing, ${weights.Warning} warning`],
   ].filter(Boolean);
   return h(
@@ -217,5 +205,5 @@ export function instanceCard(store, instance) {
 /** A text that changes whenever the details of an instance must be drawn again. */
 export function cardSignature(store, instance) {
   const node = nodeChecks(store, instance.node);
-  return JSON.stringify([instance.key, instance.weights, instance.priority, instance.status, instance.address, instance.port, instance.tags, [...instance.meta], instance.zone, store.routingOf(instance), shareOf(store, instance), inUseBecause(store, instance), [...instance.checks.values()], node]);
+  return JSON.stringify([instance.key, instance.weights, instance.priority, instance.status, instance.address, instance.port, instance.tags, [...instance.meta], instance.zone, instance.routing, shareOf(store, instance), [...instance.checks.values()], node]);
 }

@@ -219,8 +219,7 @@ function take(type, data) {
 }
 
 /**
- * Requests the health of services, the instances that lookups exclude although they pass, and the weights of the service on
- * view. Any change can affect them.
+ * Requests the health of services, the causes of instances, and the weights of the service on view. Any change can affect them.
  */
 async function refreshRouting() {
   const isIdle = routing === "idle";
@@ -231,13 +230,13 @@ async function refreshRouting() {
     const service = parts()[0] === "services" ? parts()[1][0] : undefined;
     try {
       store.takeHealths(await getJson("/v1/shoal/services?exceptions"));
-      if (!store.large) store.takeExceptions(await getJson("/v1/shoal/routing?exceptions"));
-      else if (service !== undefined) store.takeExceptions(await getJson(`/v1/shoal/routing?exceptions&service=${encodeURIComponent(service)}`));
+      if (!store.large) store.takeCauses(await getJson("/v1/shoal/routing?causes"));
+      else if (service !== undefined) store.takeCauses(await getJson(`/v1/shoal/routing?causes&service=${encodeURIComponent(service)}`));
       if (service !== undefined) store.takeShares(await getJson(`/v1/shoal/routing?service=${encodeURIComponent(service)}`));
     } catch {
       // The page claims nothing, and asks again within seconds.
       store.takeShares([]);
-      store.exceptions = null;
+      store.takeCauses(null);
       store.takeHealths(null);
     }
     await new Promise((resolve) => setTimeout(resolve, ROUTING_EVERY_MS));
@@ -290,7 +289,7 @@ function choose(service) {
   focused?.stop();
   focused = null;
   store.takeSnapshot({ service: "", instances: [] });
-  store.exceptions = null;
+  store.takeCauses(null);
   if (service === null) return;
   refreshRouting();
   focused = new Stream(
@@ -342,9 +341,9 @@ function catchUp() {
   }
 }
 
-/** Of a linked cluster the agent knows only hosts with services, unless somebody keeps asking for its members. */
+/** A failed member can become gone without a change. Of a linked cluster the agent knows all hosts only while somebody asks. */
 function needsMembers() {
-  return shown === "latency" || shown === "members" || cluster() !== null;
+  return shown === "latency" || shown === "members" || cluster() !== null || store.status?.members?.failed > 0;
 }
 
 async function refreshPlaces() {

@@ -7,7 +7,8 @@ import { byName, clock, count, date, fold, hasWords, plural, searchWords, shortT
 import { badge } from "./header.js";
 import { address, checkItem, columns, nodeChecks, pairs } from "./instances.js";
 import { parameter, selectFromUrl, setParameters } from "./range.js";
-import { severity, tally } from "./store.js";
+import { countsText, tally } from "./routing.js";
+import { hasProblem, severity } from "./store.js";
 import { Table } from "./table.js";
 import { Timeline } from "./timeline.js";
 
@@ -36,6 +37,7 @@ export class Members {
   #search = h("input", { type: "search", id: "member-search", placeholder: "Name, address, tag", autocomplete: "off", spellcheck: "false", oninput: () => this.#onSearch() });
   #state = h("select", { id: "member-state", onchange: () => this.#onSearch() }, h("option", { value: "" }, "All"), STATES.map((value) => h("option", { value }, value)));
   #chosen = null;
+  #byNode = new Map();
   #table;
   #instances;
   #drains;
@@ -119,9 +121,9 @@ export class Members {
         id: "on",
         label: "Instances",
         class: "tight",
-        value: (m) => JSON.stringify(this.#tallies.get(m.key) ?? null),
+        value: (m) => JSON.stringify(this.#instancesOn(m).map((instance) => hasProblem(instance) && instance.status)),
         cell: (m) => this.#load(m),
-        order: (a, b) => (this.#tallies.get(b.key)?.all ?? 0) - (this.#tallies.get(a.key)?.all ?? 0) || byName(a.name, b.name),
+        order: (a, b) => this.#instancesOn(b).length - this.#instancesOn(a).length || byName(a.name, b.name),
       },
       { id: "address", label: "Address", class: "mono clip", value: (m) => m.address, cell: (m) => address(m.address), order: (a, b) => byName(a.address, b.address) },
       { id: "tags", label: "Tags", class: "optional", value: (m) => JSON.stringify([...m.tags]), cell: (m) => pairs(m.tags) ?? "–" },
@@ -135,13 +137,16 @@ export class Members {
     return [badge(status, word), ...times.map((text) => h("span", { class: "muted since" }, text))];
   }
 
-  #tallies = new Map();
+  #instancesOn({ key }) {
+    return this.#byNode.get(key) ?? [];
+  }
 
   #load(member) {
-    const counts = this.#tallies.get(member.key);
-    if (!counts) return "–";
-    const bad = counts.critical + counts.warning;
-    return [count(counts.all), bad > 0 && h("span", { class: `part is-${counts.critical > 0 ? "critical" : "warning"}` }, icon("warning"), `${count(bad)} not passing`)];
+    const instances = this.#instancesOn(member);
+    if (instances.length === 0) return "–";
+    const bad = instances.filter(hasProblem);
+    const status = bad.some((instance) => instance.status === "critical") ? "critical" : "warning";
+    return [count(instances.length), bad.length > 0 && h("span", { class: `part is-${status}` }, icon("warning"), `${count(bad.length)} with a problem`)];
   }
 
   #isChosen(member) {
@@ -181,13 +186,7 @@ export class Members {
 
   #show() {
     const store = this.#store;
-    const onNode = new Map();
-    for (const instance of store.instances.values()) {
-      const key = fold(instance.node);
-      if (!onNode.has(key)) onNode.set(key, []);
-      onNode.get(key).push(instance);
-    }
-    this.#tallies = new Map([...onNode].map(([key, list]) => [key, tally(list)]));
+    this.#byNode = Map.groupBy(store.instances.values(), ({ node }) => fold(node));
     const words = searchWords(this.#search.value);
     const isNarrowed = words.length > 0 || this.#state.value !== "";
     const states = (member) => ["", !store.isSwitchedOff(member) && member.status, ...Object.values(store.stateOf(member)), store.gone.has(member.key) && "gone"];
@@ -201,10 +200,10 @@ export class Members {
     this.#table.setEmpty(all === 0 && !store.ready ? "Loading …" : "No member fits.");
     this.#table.show(rows);
     this.#drains.open();
-    this.#showDetail(onNode);
+    this.#showDetail();
   }
 
-  #showDetail(onNode) {
+  #showDetail() {
     const store = this.#store;
     this.#detail.hidden = this.#chosen === null;
     if (this.#chosen === null) return;
@@ -230,11 +229,12 @@ export class Members {
         close,
         h("dl", { class: "facts" }, facts.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value)))),
         checks.length > 0 && h("h3", {}, "Checks of the node"),
-        checks.length > 0 && h("ul", { class: "checks" }, checks.sort((a, b) => severity(b.status) - severity(a.status)).map((check) => checkItem(check, store.isDrained(member.name)))),
+        checks.length > 0 && h("ul", { class: "checks" }, checks.sort((a, b) => severity(b.status) - severity(a.status)).map((check) => checkItem(check, store.stateOf(member).status))),
       ];
     });
-    const instances = onNode.get(fold(this.#chosen)) ?? [];
-    setText(this.#services, store.large || !store.ready ? "Instances" : plural(instances.length, "instance"));
+    const instances = this.#instancesOn({ key: fold(this.#chosen) });
+    const counts = tally(instances);
+    setText(this.#services, store.large || !store.ready ? "Instances" : counts?.all > 0 ? `Instances: ${countsText(counts)}` : plural(instances.length, "instance"));
     this.#instances.setEmpty(!store.ready ? "" : store.large ? "This cluster has too many instances to list them here." : "Nothing is registered here.");
     this.#instances.show(instances);
   }

@@ -4,9 +4,10 @@ import { h, icon, setText } from "./dom.js";
 import { EntryList } from "./entries.js";
 import { byName, clock, count, endpoint, plural, reason, since } from "./format.js";
 import { badge } from "./header.js";
-import { HEALTHS, isSecondary } from "./health.js";
+import { HEALTHS } from "./health.js";
 import { fetchInstances, HistoryQuery, whyNotCovered } from "./history.js";
 import { address, link } from "./instances.js";
+import { returnedText, statusOf } from "./routing.js";
 import { Table } from "./table.js";
 
 /** @import { Column } from "./callers.js" */
@@ -18,8 +19,8 @@ const value = JSON.stringify;
 /** @type {Column<PastInstance>[]} */
 const COLUMNS = [
   { id: "id", label: "Instance", class: "mono", value, cell: (row) => [row.id, h("span", { class: "place" }, `priority ${row.priority}, weight ${row.weight}`)] },
-  { id: "status", label: "Status", class: "tight", value, cell: (row) => badge(row.status) },
-  { id: "returned", label: "Returned", value, cell: (row) => h("span", {}, row.returned ? "yes" : `no: ${row.why}`), order: (a, b) => Number(b.returned) - Number(a.returned) || byName(a.id, b.id) },
+  { id: "status", label: "Status", class: "tight", value, cell: (row) => badge(statusOf(row)) },
+  { id: "returned", label: "Returned", value, cell: (row) => h("span", { title: row.why }, returnedText(row)), order: (a, b) => Number(b.returned) - Number(a.returned) || byName(a.id, b.id) },
   { id: "node", label: "Node", class: "clip", value, cell: (row) => link("members", row.node) },
   { id: "address", label: "Address", class: "mono clip", value, cell: (row) => address(endpoint(row.address, row.port)) },
   { id: "why", label: "Check", class: "wide", value, cell: (row) => h("span", {}, reason(row.reason ?? "–")) },
@@ -81,7 +82,7 @@ export class Moment {
     if (isLoading) return setText(this.#heading, `${time} …`);
     const instances = result?.instances ?? null;
     this.#table.element.hidden = instances === null;
-    this.#table.show((instances ?? []).map((instance) => (isSecondary(instance, result) ? { ...instance, status: "secondary" } : instance)));
+    this.#table.show(instances ?? []);
     if (instances === null) {
       setText(this.#heading, `${time}, what callers got is unknown`);
       setText(this.#caveat, result === null ? problem : whyNotCovered(result));

@@ -8,7 +8,8 @@ import { badge } from "./header.js";
 import { crashedCount, serviceHealth, unhealthyServices } from "./health.js";
 import { cardSignature, columns, instanceCard, tags } from "./instances.js";
 import { parameter, selectFromUrl, setParameters } from "./range.js";
-import { severity, tally } from "./store.js";
+import { countsText, groupsText, ratioText } from "./routing.js";
+import { hasProblem, severity } from "./store.js";
 import { Table } from "./table.js";
 import { Timeline } from "./timeline.js";
 
@@ -23,30 +24,17 @@ const FILTERS = [
   ["maintenance", "Maintenance"],
   ["passing", "Passing"],
 ];
-const PARTS = ["passing", "warning", "critical", "crashed", "maintenance", "secondary"];
 
-/** A thin line that shows the share of each health. */
-function shareBar(counts) {
-  const bar = svg("svg", { class: "share", viewBox: "0 0 100 4", preserveAspectRatio: "none", "aria-hidden": "true" });
+/** A thin line that shows the instances without a cause, and then each group of the others. */
+function shareBar(groups, all) {
+  const bar = svg("svg", { class: "share", viewBox: `0 0 ${all} 4`, preserveAspectRatio: "none", "aria-hidden": "true" });
+  const fine = { tone: "passing", size: groups.reduce((rest, { size }) => rest - size, all) };
   let x = 0;
-  for (const part of PARTS) {
-    const width = counts.all === 0 ? 0 : (counts[part] / counts.all) * 100;
-    if (width > 0) bar.append(svg("rect", { class: `fill-${part}`, x, y: 0, width, height: 4 }));
-    x += width;
+  for (const { tone, size } of [fine, ...groups]) {
+    bar.append(svg("rect", { class: `fill-${tone}`, x, y: 0, width: size, height: 4 }));
+    x += size;
   }
   return bar;
-}
-
-/** Counts the instances of a service by health, including the crashed ones. */
-function countsOf(store, name, instances) {
-  const counts = tally(instances);
-  const crashed = crashedCount(store, store.healths?.get(fold(name)));
-  return { ...counts, crashed, all: counts.all + crashed };
-}
-
-function sumOf(counts) {
-  const parts = PARTS.filter((part) => counts[part] > 0).map((part) => `${count(counts[part])} ${part === "secondary" ? "not the writer" : part}`);
-  return parts.join(", ") || "no instances";
 }
 
 export class Services {
@@ -91,7 +79,7 @@ export class Services {
         rowClass: (instance) => `is-${instance.status}`,
         empty,
       });
-    this.#attention = table(true, "Instances that need attention", "All matching instances pass their checks.");
+    this.#attention = table(true, "Instances that need attention", "");
     this.#instances = table(false, "Instances", "No instance matches.");
     this.#detail.append(this.#heading, this.#about, this.#card, this.#attention.element, this.#planned, this.#instances.element, this.#weightNote, this.timeline.element, this.#callers.element);
     this.element = h(
@@ -200,7 +188,7 @@ export class Services {
   #fits(instance) {
     const { status } = instance;
     const filtered =
-      this.#filter === "" || status === this.#filter || (this.#filter === "attention" && (severity(status) >= 2 || this.#store.isAvoided(instance)));
+      this.#filter === "" || status === this.#filter || (this.#filter === "attention" && hasProblem(instance));
     return filtered && hasWords(instance.words, this.#words);
   }
 
@@ -216,19 +204,13 @@ export class Services {
     const rows = [];
     for (const name of store.serviceNames()) {
       const health = serviceHealth(store, name);
-      const instances = store.large ? [] : (store.services.get(fold(name))?.instances ?? []);
+      const instances = [...(store.services.get(fold(name))?.instances.values() ?? [])];
       // The agent reports the health of a large cluster's services only if it is bad.
       const fits = this.#fitsService(name, store.large && !health.report && this.#filter === "passing" ? { status: "passing" } : health);
-      if (!fits && !this.#searched(instances).some((instance) => this.#fits(instance))) continue;
-      const counts = store.large ? null : countsOf(store, name, store.present(instances));
-      rows.push({ key: fold(name), name, counts: counts?.all > 0 ? counts : null, health });
+      if (!fits && !instances.some((instance) => this.#fits(instance))) continue;
+      rows.push({ key: fold(name), name, health });
     }
     return rows.sort((a, b) => severity(b.health.status) - severity(a.health.status) || byName(a.name, b.name));
-  }
-
-  /** A search also finds the instances of members that are gone. */
-  #searched(instances) {
-    return this.#words.length === 0 ? this.#store.present(instances) : [...instances.values()];
   }
 
   #showList() {
@@ -249,11 +231,14 @@ export class Services {
   #fillRow(element, row) {
     const current = this.#chosen !== null && fold(this.#chosen.service) === row.key;
     const hadFocus = element.contains(document.activeElement);
-    const { status, words } = row.health;
+    const { status, words, counts, report } = row.health;
     const isKnown = status !== "unknown";
+    const crashed = crashedCount(this.#store, report);
+    const groups = [...(counts?.groups ?? []), ...(crashed > 0 ? [{ size: crashed, label: "crashed", tone: "critical" }] : [])];
     // The numbers alone would make these look healthy.
-    const remark = isKnown && !["healthy", "degraded", "unavailable"].includes(words) && `${words}${row.counts ? " · " : ""}`;
-    refill(element, JSON.stringify([row.name, row.counts, status, words, current]), () =>
+    const remark = isKnown && !["healthy", "degraded", "unavailable"].includes(words) && words;
+    const why = [remark, groupsText(groups)].filter(Boolean).join(" · ");
+    refill(element, JSON.stringify([row.name, counts, why, status, words, current]), () =>
       h(
         "a",
         {
@@ -264,13 +249,9 @@ export class Services {
         },
         h("span", { class: "service-state" }, icon(isKnown ? status : "note"), isKnown && h("span", { class: "visually-hidden" }, `${words}: `)),
         h("span", { class: "service-name" }, row.name),
-        h(
-          "span",
-          { class: "service-sum" },
-          h("span", { "aria-hidden": "true" }, remark, row.counts && `${count(row.counts.passing + row.counts.warning)}/${count(row.counts.all)}`),
-          row.counts && h("span", { class: "visually-hidden" }, `, ${sumOf(row.counts)}`),
-        ),
-        row.counts && shareBar(row.counts),
+        h("span", { class: "service-sum" }, counts && ratioText(counts)),
+        why !== "" && h("span", { class: "service-why" }, why),
+        counts && shareBar(groups, counts.all + crashed),
       ),
     );
     if (hadFocus) element.firstChild.focus({ preventScroll: true });
@@ -290,23 +271,22 @@ export class Services {
     }
     this.#attention.show([]);
     const service = store.services.get(fold(chosen.service));
-    const instances = store.present(service?.instances ?? []);
-    const gone = (service?.instances.size ?? 0) - instances.length;
+    const instances = [...(service?.instances.values() ?? [])];
+    const present = instances.filter(({ node, routing }) => routing?.returned || !store.gone.has(fold(node)));
+    // Instances on members that are gone are folded, unless there is no other or the reader searches.
+    const listed = present.length === 0 || this.#words.length > 0 ? instances : present;
+    const gone = instances.length - listed.length;
     const name = service?.name ?? chosen.service;
-    const counts = countsOf(store, name, instances);
     setText(this.#heading, name);
-    const labels = [...new Set(instances.flatMap((instance) => instance.tags))].sort(byName).slice(0, 24);
-    const returned = store.exceptions === null ? null : instances.filter((instance) => store.routingOf(instance).returned).length;
-    const { status, words, report } = serviceHealth(store, name);
+    const labels = [...new Set(listed.flatMap((instance) => instance.tags))].sort(byName).slice(0, 24);
+    const { status, words, counts, report } = serviceHealth(store, name);
     const health = status !== "unknown" && (service || report) && badge(status, words);
-    refill(this.#about, JSON.stringify([name, words, report, counts, gone, labels, returned, store.hasInstances]), () => [
+    refill(this.#about, JSON.stringify([name, words, report, counts, gone, labels, store.hasInstances]), () => [
       h("a", { class: "back", href: "#/services" }, icon("back"), "Services"),
-      service
-        ? h("span", { class: "about-sum" }, health, sumOf(counts) + (returned === null ? "" : `; callers here get ${count(returned)}`))
-        : h("span", { class: "about-sum" }, health, store.hasInstances ? "The service has no instances." : "Loading …"),
-      gone > 0 && h("span", { class: "muted" }, `and ${count(gone)} on members that are gone`),
+      h("span", { class: "about-sum" }, health, report?.reason ?? (counts ? countsText(counts) : !service && store.hasInstances ? "The service has no instances." : "Loading …")),
+      report?.since_unix_ms > 0 && h("span", { class: "muted" }, `${words} since at least ${since(report.since_unix_ms)}`),
+      gone > 0 && h("span", { class: "muted" }, `${count(gone)} on members that are gone are not listed`),
       labels.length > 0 && tags(labels),
-      report && h("span", { class: "about-reason muted" }, report.since_unix_ms > 0 && `Since at least ${since(report.since_unix_ms)}: `, report.reason),
       crashList(report),
     ]);
     const open = chosen.id === undefined ? null : store.instances.get(`${fold(chosen.node)}\u0000${chosen.id}`);
@@ -314,7 +294,7 @@ export class Services {
     patch(this.#card, open ? cardSignature(store, open) : String(missing), () =>
       open ? instanceCard(store, open) : missing ? h("p", { class: "empty" }, `${chosen.id} on ${chosen.node} is no longer registered.`) : null,
     );
-    const fitting = this.#searched(service?.instances ?? []).filter((instance) => this.#fits(instance));
+    const fitting = listed.filter((instance) => this.#fits(instance));
     this.#instances.setEmpty(instances.length > 0 ? "No registered instance matches the search and the filter." : "");
     setText(this.#instances.caption, `Instances of ${name}`);
     this.#instances.show(fitting);
@@ -338,16 +318,10 @@ export class Services {
       refill(this.#about, `large ${all}`, () => h("p", { class: "muted" }, `There are ${all} instances, which is too many for this page. Search for a service by name and select it to see its instances.`));
       return;
     }
-    let rows = this.#searched(store.instances).filter((instance) =>
-      narrowed ? this.#fits(instance) : severity(instance.status) >= 1 || store.isAvoided(instance),
-    );
+    let rows = [...store.instances.values()].filter((instance) => (narrowed ? this.#fits(instance) : hasProblem(instance)));
     setText(this.#heading, narrowed ? "Instances found" : "Needs attention");
-    const all = count(this.#searched(store.instances).length);
-    const [matches, hasProblem] =
-      rows.length === 1
-        ? ["matches", "has a failing check, is in maintenance, or runs on a silent or flapping host"]
-        : ["match", "have a failing check, are in maintenance, or run on a silent or flapping host"];
-    const sum = `${plural(rows.length, "instance")} of ${all} ${narrowed ? matches : hasProblem}.`;
+    const [one, many] = narrowed ? ["matches", "match"] : ["has a problem", "have a problem"];
+    const sum = `${plural(rows.length, "instance")} of ${count(store.instances.size)} ${rows.length === 1 ? one : many}.`;
     refill(this.#about, `${sum} ${store.ready}`, () => h("p", { class: "muted" }, !store.ready ? "Loading …" : rows.length === 0 ? "" : sum));
     if (causes.length > 0) {
       // Instances with no problem except that of their host are not listed again.

@@ -24,11 +24,11 @@ const TICK_STEPS_S = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7
 const LEGEND = [
   ["passing", "passing"],
   ["standby", "on a standby"],
-  ["agentless", "usable on a failed host"],
+  ["doubtful", "returned despite a problem"],
   ["warning", "warning"],
   ["excluded", "usable, not returned"],
-  ["secondary", "not the writer"],
-  ["avoided", "host silent or flapping"],
+  ["expected", "excluded as expected"],
+  ["avoided", "avoided for a problem"],
   ["critical", "critical"],
   ["maintenance", "maintenance"],
   ["unknown", "unknown"],
@@ -67,7 +67,7 @@ export function ticksOf({ from, to }, width) {
  * @param {Bar} bar
  */
 function relevance({ segments }) {
-  if (segments.some(({ kind }) => ["critical", "warning", "avoided", "agentless", "maintenance"].includes(kind))) return 2;
+  if (segments.some(({ kind }) => ["critical", "warning", "avoided", "doubtful", "maintenance"].includes(kind))) return 2;
   return segments.length > 1 ? 1 : 0;
 }
 

@@ -1,19 +1,18 @@
 // The data of the page: members, instances, checks, the latest events and metrics. Its size is limited. Listeners are
 // notified of changes at most once per frame.
 
-import { NODE_DRAIN, readCheck, readInstance, readMap, readMember } from "./changes.js";
+import { NODE_DRAIN, readCheck, readInstance, readMember } from "./changes.js";
 import { Feed } from "./feed.js";
 import { fold } from "./format.js";
+import { FINE, statusOf } from "./routing.js";
 
 /** Maximum number of readings of the counters: five minutes, with one every two seconds. */
 const READINGS_MAX = 150;
 /** With more instances than this, the page requests only those of one service at a time. */
 export const INSTANCES_MAX = 10000;
 const FRAME_MS = 80;
-/** The rule for members that are gone is the same as in `shoal doctor` (doctor/judge/failures.rs). */
-const UNFOLDED_MAX = 3;
-const SHORT_LIFE_MS = 24 * 3600 * 1000;
-const ATTENTION_MS = 5 * 60 * 1000;
+/** If more members than this have left, lists and counts fold them. */
+const LEFT_MAX = 3;
 
 const SEVERITY = { critical: 3, failed: 3, warning: 2, suspect: 2, maintenance: 1, passing: 0, alive: 0, left: -1 };
 
@@ -22,14 +21,9 @@ export function severity(status) {
   return SEVERITY[status] ?? 0;
 }
 
-/** Counts instances by health. */
-export function tally(instances) {
-  const counts = { passing: 0, warning: 0, critical: 0, maintenance: 0, secondary: 0, all: 0 };
-  for (const { status } of instances) {
-    counts[status] = (counts[status] ?? 0) + 1;
-    counts.all += 1;
-  }
-  return counts;
+/** Whether an instance needs attention. Its status stands in until the agent's verdict arrives. */
+export function hasProblem({ routing, status }) {
+  return routing?.problem ?? severity(status) >= severity("warning");
 }
 
 export class Store {
@@ -61,16 +55,14 @@ export class Store {
   /** In a large cluster: whether the names have arrived, and the instances of the displayed service. */
   hasNames = false;
   hasChosen = false;
-  /** The routing of the instances whose status alone would mislead, by key; `null` until it has arrived. */
-  exceptions = null;
+  /** The routing of the instances that have a cause, by key; `null` until it has arrived. */
+  #causes = null;
   /** For the service on view: each returned instance's fraction of their total weight, by key. */
   shares = new Map();
   /** @type {Map<string, import("./health.js").HealthReport> | null} The services that are not healthy or have a single writer. */
   healths = null;
-  /** Keys of the members that lists and counts fold: short-lived ones that failed a while ago, and those that left. */
+  /** Keys of the members that lists and counts fold: those that the agent reports as gone, and those that left. */
   gone = new Set();
-  /** Keys of their critical instances, unless a service has no other. */
-  #goneInstances = new Set();
   /** @type {string | null} Why the tables may be stale or incomplete, in a few words. */
   doubt = "not connected";
   /** Whether the linked cluster on view has stopped responding. */
@@ -99,27 +91,13 @@ export class Store {
     }, wait);
   }
 
-  /** Returns whether the members that are gone have changed. Time alone can do that. */
+  /** Returns whether the members that are gone have changed. */
   #findGone() {
-    const many = (status) => {
-      const members = [...this.members.values()].filter((member) => member.status === status);
-      return members.length > UNFOLDED_MAX ? members : [];
-    };
-    const isGone = ({ flapping, generation, since_unix_ms: failed }) =>
-      !flapping && failed > 0 && failed - generation < SHORT_LIFE_MS && Date.now() - failed > ATTENTION_MS;
+    const members = [...this.members.values()];
+    const left = members.filter(({ status }) => status === "left");
     const before = this.gone;
-    this.gone = new Set([...many("failed").filter(isGone), ...many("left")].map(({ key }) => key));
-    this.#goneInstances = new Set();
-    for (const { instances } of this.gone.size > 0 ? this.services.values() : []) {
-      const gone = [...instances.values()].filter(({ node, status }) => status === "critical" && this.gone.has(fold(node)));
-      if (gone.length < instances.size) gone.forEach(({ key }) => this.#goneInstances.add(key));
-    }
+    this.gone = new Set([...members.filter(({ gone }) => gone), ...(left.length > LEFT_MAX ? left : [])].map(({ key }) => key));
     return before.size !== this.gone.size || [...before].some((key) => !this.gone.has(key));
-  }
-
-  /** These instances, without those that are folded with their members. */
-  present(instances) {
-    return [...instances.values()].filter(({ key }) => !this.#goneInstances.has(key));
   }
 
   /** Whether the node is in maintenance. */
@@ -217,9 +195,11 @@ export class Store {
     return this.ready && (!this.large || this.hasChosen);
   }
 
-  takeExceptions(rows) {
-    this.exceptions = new Map(rows.map((row) => [`${fold(row.node)}\u0000${row.id}`, row]));
-    this.#reviseStatuses();
+  /** `null` means that they are unknown. */
+  takeCauses(rows) {
+    this.#causes = rows && new Map(rows.map((row) => [`${fold(row.node)}\u0000${row.id}`, row]));
+    for (const instance of this.instances.values()) Object.assign(instance, this.#verdictOn(instance));
+    this.changed("services");
   }
 
   /** Takes the routing of all instances of one service. */
@@ -233,34 +213,12 @@ export class Store {
   /** `null` means that the agent did not respond. */
   takeHealths(reports) {
     this.healths = reports && new Map(reports.map((report) => [fold(report.service), report]));
-    this.#reviseStatuses();
+    this.changed("services");
     this.#markCrashes();
   }
 
   #markCrashes() {
     this.feed.markCrashes([...(this.healths?.values() ?? [])].flatMap((report) => report.crashes ?? []));
-  }
-
-  #reviseStatuses() {
-    for (const instance of [...this.instances.values()]) {
-      if (instance.status !== this.#statusOf(instance)) this.#putInstance(instance);
-    }
-    this.changed("services");
-  }
-
-  /** Whether callers on the agent's host get an instance, and `why` if they do not; `null` while that is unknown. */
-  routingOf(instance) {
-    if (this.exceptions === null) return null;
-    const isUsable = instance.health === "passing" || instance.health === "warning";
-    const exception = this.exceptions.get(instance.key);
-    // The status is newer than the exceptions.
-    if (exception && exception.returned !== isUsable) return exception;
-    return { returned: isUsable, left_out: null, why: null };
-  }
-
-  /** Whether lookups avoid an instance because of doubts about its host. */
-  isAvoided(instance) {
-    return ["silent", "flapping", "unchecked"].includes(this.routingOf(instance)?.left_out);
   }
 
   apply(change) {
@@ -321,19 +279,14 @@ export class Store {
     this.nodeChecks.get(key).set(check.id, check);
   }
 
-  #isLastResort(instance) {
-    return instance.health === "critical" && this.exceptions?.get(instance.key)?.returned === true;
-  }
-
-  /** The stream reports two kinds of instance as critical that are no outage: a last resort, and the peers of a single writer. */
-  #statusOf(instance) {
-    if (this.#isLastResort(instance)) return "warning";
-    const report = this.healths?.get(fold(instance.service));
-    return instance.health === "critical" && report?.single_writer && report.usable > 0 ? "secondary" : instance.health;
+  /** The `routing` of an instance, which is `null` while the stream is ahead of the causes, and the `status` to show. */
+  #verdictOn({ key, health }) {
+    const routing = this.#causes && (this.#causes.get(key) ?? (health === "passing" ? FINE : null));
+    return { routing, status: routing ? statusOf(routing) : health };
   }
 
   #putInstance(reported) {
-    const instance = { ...reported, isLastResort: this.#isLastResort(reported), status: this.#statusOf(reported) };
+    const instance = { ...reported, ...this.#verdictOn(reported) };
     const before = this.instances.get(instance.key);
     if (before && fold(before.service) !== fold(instance.service)) this.#removeInstance(instance.key);
     this.instances.set(instance.key, instance);
@@ -382,7 +335,7 @@ export class Store {
         known.incarnation = raw.incarnation;
         known.held = raw.held;
         known.flapping = raw.flapping;
-        known.in_use = readMap(raw.in_use);
+        known.gone = raw.gone && known.status === raw.status;
       }
     }
     this.changed("members");

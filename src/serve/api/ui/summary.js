@@ -4,8 +4,8 @@
 import { predicate, subject } from "./changes.js";
 import { h, icon, refill } from "./dom.js";
 import { byName, count, reason, since } from "./format.js";
-import { crashedTotal, unhealthyServices } from "./health.js";
-import { tally } from "./store.js";
+import { crashedCount, crashedTotal, unhealthyServices } from "./health.js";
+import { ratioText, tally } from "./routing.js";
 
 /** @import { Store } from "./store.js" */
 
@@ -54,9 +54,11 @@ function serviceTiles(store) {
   const unavailable = [];
   /** @type {TilePart[]} */
   const degraded = [];
-  for (const { status, words, usable, all, report } of unhealthyServices(store)) {
+  for (const { status, words, counts, report } of unhealthyServices(store)) {
+    const crashed = crashedCount(store, report);
+    const losses = [counts && counts.returned < counts.all && !report.single_writer && ratioText(counts), crashed > 0 && `${count(crashed)} crashed`];
     const remarks = new Map([
-      ["degraded", usable < all && !report.single_writer ? `${usable}/${all}` : ""],
+      ["degraded", losses.filter(Boolean).join(", ")],
       ["unavailable", report.drained ? "maintenance" : ""],
     ]);
     (status === "warning" ? degraded : unavailable).push(named("services", report.service, status, remarks.get(report.health) ?? words));
@@ -93,7 +95,7 @@ function memberTile(store) {
     ["down in maintenance", "maintenance", inState("down in maintenance")],
     ["left", "left", inState("left")],
   ];
-  const parts = [healthyCount(store, live.length, "alive")];
+  const parts = [healthyCount(store, `${count(live.length)} alive`, live.length > 0 ? "alive" : undefined)];
   for (const [word, status, group] of groups) {
     if (group.length === 0) continue;
     const names = group.map(({ name }) => name).sort(byName);
@@ -107,13 +109,12 @@ function memberTile(store) {
 
 /**
  * @param {Store} store
- * @param {number} n
- * @param {string} status
+ * @param {string} text
+ * @param {string | undefined} status
  * @returns {TilePart}
  */
-function healthyCount(store, n, status) {
-  if (store.doubt !== null) return { text: `${count(n)} last seen ${status}` };
-  return { text: `${count(n)} ${status}`, status: n > 0 ? status : undefined };
+function healthyCount(store, text, status) {
+  return store.doubt === null ? { text, status } : { text: `${text} when last seen` };
 }
 
 /**
@@ -122,19 +123,11 @@ function healthyCount(store, n, status) {
  */
 function instanceTile(store) {
   if (store.large) return [{ text: count(store.instanceCount()) }];
-  const instances = store.present(store.instances);
-  const counts = tally(instances);
-  /** @type {[number, string, string][]} */
-  const groups = [
-    [crashedTotal(store), "crashed", "critical"],
-    [counts.warning, "warning", "warning"],
-    [counts.critical, "critical", "critical"],
-    [counts.maintenance, "in maintenance", "maintenance"],
-    [instances.filter((instance) => store.isAvoided(instance)).length, "avoided because of their host", "warning"],
-    [counts.secondary, "not the writer", "secondary"],
-  ];
-  const problems = groups.filter(([n]) => n > 0).map(([n, word, status]) => ({ text: `${count(n)} ${word}`, status }));
-  return [healthyCount(store, counts.passing, "passing"), ...problems];
+  const counts = tally(store.instances.values());
+  if (counts === null) return [{ text: `${count(store.instances.size)} registered` }];
+  const groups = [{ size: crashedTotal(store), label: "crashed", tone: "critical", returned: false }, ...counts.groups].filter(({ size }) => size > 0);
+  const causes = groups.map(({ size, label, tone, returned }) => ({ text: `${count(size)} ${returned ? "returned " : ""}${label}`, status: tone }));
+  return [healthyCount(store, ratioText(counts), counts.returned > 0 ? "passing" : undefined), ...causes];
 }
 
 /**
