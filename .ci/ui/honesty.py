@@ -128,6 +128,8 @@ class Honesty(OnCall):
             here.put("/v1/agent/leave")
             here.process.wait()
             expect_text(page, "#banner", "cannot be reached")
+            # A stopping agent refuses queries of its history, which Chromium logs.
+            page.errors[:] = [error for error in page.errors if "status of 503" not in error]
             # To the page, the outage lasts a minute.
             page.eval("{ const now = performance.now.bind(performance); performance.now = () => now() + 60000; }")
             self._start("rebooted", http_port=here.port, join=there.gossip)
@@ -217,7 +219,7 @@ class Honesty(OnCall):
         counts = "2 of 4 returned (1 with a warning), 1 critical, 1 in maintenance"
         assert agent.get("/v1/shoal/services")[0]["reason"] == counts
         with self._open(agent, "#/services") as page:
-            expect_text(page, "a.service", "2 of 4 returned.*1 critical, 1 in maintenance, 1 with a warning")
+            expect_text(page, "a.service", "2 of 4 returned.*1 critical, 1 in maintenance, 1 returned with a warning")
             expect_text(page, ".tile-instances", "2 of 4 returned")
             expect_text(page, ".tile-degraded", "2 of 4 returned")
             expect_names(page, ".detail .instance-rows tbody th a", ["web-2", "web-3"])

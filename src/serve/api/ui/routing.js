@@ -70,9 +70,12 @@ export function ratioText({ returned, all }) {
   return `${count(returned)} of ${count(all)} returned`;
 }
 
-/** @param {CauseGroup[]} groups */
-export function groupsText(groups) {
-  return groups.map(({ size, label }) => `${count(size)} ${label}`).join(", ");
+/**
+ * A group on its own, where no parentheses say whether it is returned.
+ * @param {CauseGroup} group
+ */
+export function groupText({ size, returned, label }) {
+  return `${count(size)} ${returned ? "returned " : ""}${label}`;
 }
 
 /**
@@ -80,6 +83,8 @@ export function groupsText(groups) {
  * @param {ReturnedCounts} counts
  */
 export function countsText(counts) {
-  const [troubled, others] = [true, false].map((returned) => groupsText(counts.groups.filter((group) => group.returned === returned)));
+  const [troubled, others] = [true, false].map((returned) =>
+    counts.groups.filter((group) => group.returned === returned).map(({ size, label }) => `${count(size)} ${label}`).join(", "),
+  );
   return ratioText(counts) + (troubled && ` (${troubled})`) + (others && `, ${others}`);
 }

@@ -8,7 +8,7 @@ import { badge } from "./header.js";
 import { crashedCount, serviceHealth, unhealthyServices } from "./health.js";
 import { cardSignature, columns, instanceCard, tags } from "./instances.js";
 import { parameter, selectFromUrl, setParameters } from "./range.js";
-import { countsText, groupsText, ratioText } from "./routing.js";
+import { countsText, groupText, ratioText } from "./routing.js";
 import { hasProblem, severity } from "./store.js";
 import { Table } from "./table.js";
 import { Timeline } from "./timeline.js";
@@ -237,7 +237,7 @@ export class Services {
     const groups = [...(counts?.groups ?? []), ...(crashed > 0 ? [{ size: crashed, label: "crashed", tone: "critical" }] : [])];
     // The numbers alone would make these look healthy.
     const remark = isKnown && !["healthy", "degraded", "unavailable"].includes(words) && words;
-    const why = [remark, groupsText(groups)].filter(Boolean).join(" · ");
+    const why = [remark, groups.map(groupText).join(", ")].filter(Boolean).join(" · ");
     refill(element, JSON.stringify([row.name, counts, why, status, words, current]), () =>
       h(
         "a",

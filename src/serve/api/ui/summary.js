@@ -5,7 +5,7 @@ import { predicate, subject } from "./changes.js";
 import { h, icon, refill } from "./dom.js";
 import { byName, count, reason, since } from "./format.js";
 import { crashedCount, crashedTotal, unhealthyServices } from "./health.js";
-import { ratioText, tally } from "./routing.js";
+import { groupText, ratioText, tally } from "./routing.js";
 
 /** @import { Store } from "./store.js" */
 
@@ -126,7 +126,7 @@ function instanceTile(store) {
   const counts = tally(store.instances.values());
   if (counts === null) return [{ text: `${count(store.instances.size)} registered` }];
   const groups = [{ size: crashedTotal(store), label: "crashed", tone: "critical", returned: false }, ...counts.groups].filter(({ size }) => size > 0);
-  const causes = groups.map(({ size, label, tone, returned }) => ({ text: `${count(size)} ${returned ? "returned " : ""}${label}`, status: tone }));
+  const causes = groups.map((group) => ({ text: groupText(group), status: group.tone }));
   return [healthyCount(store, ratioText(counts), counts.returned > 0 ? "passing" : undefined), ...causes];
 }
 
