@@ -428,6 +428,40 @@ fn maintenance_without_an_instance_is_listed_survives_a_crash_and_can_be_ended()
 }
 
 #[test]
+fn maintenance_by_name_covers_generated_ids_and_outlasts_their_holders() {
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    let start = |port: u16| {
+        let mut server = HeldServer::start(ClientKind::Command, &place, port, &["--port", &port.to_string()]);
+        server.open_port();
+        support::poll(PATIENCE, || ports(&agent).contains(&json!(port)).then_some(())).expect("is returned");
+        server
+    };
+    let maintenance = |flags: &[&str]| {
+        let ended = run(&place, &[&["maintenance", "--service", "web"], flags].concat());
+        assert_eq!(ended.code, Some(0), "{flags:?}");
+        ended.out
+    };
+    let [blue_port, green_port] = free_ports();
+    let (blue, green) = (start(blue_port), start(green_port));
+    maintenance(&["on"]);
+    assert_eq!(ports(&agent), [green_port], "the first instance has the ID web");
+    maintenance(&["on", "--all-instances"]);
+    assert_eq!(ports(&agent), [0; 0]);
+
+    green.stop();
+    assert!(maintenance(&["--all-instances"]).contains(&format!("web-{green_port}")));
+    maintenance(&["off", "--all-instances"]);
+    assert_eq!(run(&place, &["maintenance"]).out, "");
+
+    let green = start(green_port);
+    blue.stop();
+    assert_eq!(maintenance(&["on"]), format!("web-{green_port} is in maintenance\n"));
+    assert_eq!(ports(&agent), [0; 0]);
+    green.stop();
+}
+
+#[test]
 fn invalid_claims_are_refused_with_a_reason_and_never_with_404() {
     let place = Place::new();
     let agent = place.start("one", &[]);

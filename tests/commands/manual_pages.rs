@@ -107,7 +107,8 @@ fn tab_completes_names_of_services_nodes_and_instances() {
     assert_eq!(offered(&agent, "shoal resolve we"), ["web"]);
     assert_eq!(offered(&agent, "shoal resolve web --near "), ["one"]);
     assert_eq!(offered(&agent, "shoal deregister "), ["web-1", "worker"], "no word that a shell would run");
-    assert_eq!(offered(&agent, "shoal maintenance on --service w"), ["web-1", "worker"]);
+    assert_eq!(offered(&agent, "shoal maintenance on --service w"), ["web", "web-1", "worker"]);
+    assert_eq!(offered(&agent, "shoal maintenance on --node "), ["one"]);
     assert_eq!(offered(&agent, "shoal force-leave -q "), ["one"]);
     assert!(offered(&agent, "shoal resolve --pa").contains(&"--passing".to_owned()));
     assert!(offered(&agent, "shoal agent --node ").iter().all(|word| word != "one"));

@@ -67,6 +67,19 @@ def test_doubtful_drain_needs_force(pair, flags, doubt):
     poll("the peer has the drain", lambda: drained(target))
 
 
+@pytest.mark.parametrize(("drained_as", "asked_as"), [("cache", "cache-a"), ("cache-a", "cache")])
+def test_list_finds_a_drain_by_name_and_by_id(pair, drained_as, asked_as):
+    target, issuer = pair
+    register(target, "cache")
+    expect(pair, {"db-1"}, "cache")
+    shoal(issuer, f"maintenance on --node db-1 --service {drained_as} --reason lossy --force")
+    poll("the peer has the drain", lambda: drained(target))
+
+    assert "lossy" in shoal(issuer, f"maintenance --node db-1 --service {asked_as}")
+    assert "lossy" in shoal(target, f"maintenance --service {asked_as}")
+    assert "cache-a is still excluded" in shoal(target, f"maintenance off --service {asked_as}", status=1)
+
+
 @pytest.mark.parametrize("node", ["db-1", "absent"])
 def test_list_doctor_and_history_say_who_and_why(pair, node):
     reader, issuer = pair

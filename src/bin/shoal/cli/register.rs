@@ -11,6 +11,7 @@ use serde_json::json;
 use shoal::client::{Client, Error, Instance, Query, Service};
 use shoal::serve::suggest::did_you_mean;
 use shoal_protocol::model::{COPY_MARK, CheckStatus};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Maximum number of instances on other hosts that an error names.
@@ -104,7 +105,7 @@ pub(super) async fn register(args: Register, output: &mut Output<'_>) -> Result<
 }
 
 /// A read that only improves a message. A caller may have the right to register without the right to read.
-fn unless_forbidden<T: Default>(read: Result<T, Error>) -> Result<T, Error> {
+pub(super) fn unless_forbidden<T: Default>(read: Result<T, Error>) -> Result<T, Error> {
     match read {
         Err(Error::Api { status: 403, .. }) => Ok(T::default()),
         read => read,
@@ -129,7 +130,7 @@ pub(super) async fn deregister(args: Deregister, output: &mut Output<'_>) -> Res
             print_warning(&client, output);
             Ok(Exit::Done)
         }
-        Err(e) if e.is_unknown() => Err(unknown_instance(&client, &args.id).await?),
+        Err(e) if e.is_unknown() => Err(unknown_instance(&client, &args.id, false).await?),
         Err(e) => Err(e.into()),
     }
 }
@@ -141,8 +142,13 @@ pub(super) fn print_warning(client: &Client, output: &mut Output<'_>) {
     }
 }
 
-/// Explains why this host has no instance `id`, and names similar ones or instances on other hosts.
-pub(super) async fn unknown_instance(client: &Client, id: &str) -> Result<CliFailure, CliFailure> {
+/// Explains why this host has no instance `id`, and names similar ones or instances on other hosts. If the command
+/// `takes_names` of services too, those are among the similar ones.
+pub(super) async fn unknown_instance(
+    client: &Client,
+    id: &str,
+    takes_names: bool,
+) -> Result<CliFailure, CliFailure> {
     let services = unless_forbidden(client.local_services().await)?;
     let is_copy = |id: &str| services.get(id).is_some_and(|it| it.meta.contains_key(COPY_MARK));
     if is_copy(id) || is_copy(&format!("consul:{id}")) {
@@ -174,7 +180,11 @@ pub(super) async fn unknown_instance(client: &Client, id: &str) -> Result<CliFai
         )));
     }
     let near = service_name::file_hint(id).map(str::to_owned);
-    let near = near.unwrap_or_else(|| did_you_mean(id, services.keys().map(String::as_str)));
+    let mut known: BTreeSet<&str> = services.keys().map(String::as_str).collect();
+    if takes_names {
+        known.extend(services.values().map(|instance| instance.name.as_str()));
+    }
+    let near = near.unwrap_or_else(|| did_you_mean(id, known));
     let near = if near.is_empty() { "; `shoal services NAME` shows the IDs of a service" } else { &near };
     Ok(CliFailure::no(format!("this host has no instance {id:?}{near}")))
 }

@@ -1,6 +1,7 @@
 //! Tests the output and exit codes of the commands.
 
 mod lookup_model;
+mod maintenance;
 
 use super::support::status_age::ago;
 use super::{Exit, run};

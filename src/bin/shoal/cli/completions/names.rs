@@ -5,6 +5,7 @@
 
 use clap_complete::Shell;
 use shoal::client::Client;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Time limit for the agent's answer. The user has pressed Tab and waits.
@@ -19,6 +20,8 @@ pub(in crate::cli) enum NameKind {
     Nodes,
     /// IDs of the instances on this host.
     Instances,
+    /// IDs and service names of the instances on this host.
+    LocalServices,
 }
 
 impl NameKind {
@@ -27,6 +30,7 @@ impl NameKind {
             Self::Services => "services",
             Self::Nodes => "nodes",
             Self::Instances => "instances",
+            Self::LocalServices => "local-services",
         }
     }
 }
@@ -51,7 +55,8 @@ const FLAGS: &[(&str, &str, NameKind)] = &[
     ("resolve", "node", NameKind::Nodes),
     ("resolve", "near", NameKind::Nodes),
     ("doctor", "node", NameKind::Nodes),
-    ("maintenance", "service", NameKind::Instances),
+    ("maintenance", "node", NameKind::Nodes),
+    ("maintenance", "service", NameKind::LocalServices),
 ];
 
 /// Returns the names of `kind`. The list is empty if no agent answers.
@@ -61,6 +66,10 @@ pub(in crate::cli) async fn known(kind: NameKind) -> Vec<String> {
         Some(match kind {
             NameKind::Services => client.services().await.ok()?.into_keys().collect(),
             NameKind::Instances => client.local_services().await.ok()?.into_keys().collect(),
+            NameKind::LocalServices => {
+                let instances = client.local_services().await.ok()?.into_iter();
+                Vec::from_iter(BTreeSet::from_iter(instances.flat_map(|(id, instance)| [id, instance.name])))
+            }
             NameKind::Nodes => client.members().await.ok()?.into_iter().map(|member| member.name).collect(),
         })
     };

@@ -1,7 +1,9 @@
-//! `shoal maintenance`: takes a host or one of its instances out of use, and lists what is.
+//! `shoal maintenance`: takes a host or some of its instances out of use, and lists what is.
 
 pub(super) mod remote_drain;
+mod target;
 
+use self::target::MaintenanceTarget;
 use super::Exit;
 use super::register::{print_warning, unknown_instance};
 use super::support::args::Common;
@@ -28,6 +30,8 @@ const IN_CONSUL: &str = " (at Consul's agent)";
     With --node, the whole cluster keeps the host out of lookups, even if it is down, until\n\
     `off --node`. Such a remote drain needs root or the agent's user. While it lasts, a plain `off` exits\n\
     with status 1.\n\n\
+    Without --node, a service's name selects the instances that this host has now. A remote drain also\n\
+    covers later instances, and always acts as with --all-instances.\n\n\
     JSON fields when listing: id (null for the whole node), reason, and for a remote drain also node,\n\
     by and since_unix_ms. Other hosts are in the list with --node or --all.")]
 pub(crate) struct Maintenance {
@@ -47,9 +51,13 @@ pub(crate) struct Maintenance {
     #[arg(long, conflicts_with_all = ["state", "node"])]
     all: bool,
 
-    /// Apply only to this instance, or with --node also to this service [default: the whole node]
-    #[arg(long, value_name = "ID")]
+    /// Apply only to the host's instances of this service, or to the instance with this ID [default: the whole node]
+    #[arg(long, value_name = "NAME|ID")]
     service: Option<String>,
+
+    /// Apply to all instances of the service, even if its name is also the ID of one of them
+    #[arg(long, requires = "service")]
+    all_instances: bool,
 
     /// Human-readable reason for the maintenance
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, requires = "state")]
@@ -88,61 +96,108 @@ pub(super) async fn maintenance(args: Maintenance, output: &mut Output<'_>) -> R
             "--reason has {bytes} bytes: expected at most {REASON_BYTES_MAX}"
         )));
     }
-    match &args.service {
-        None => client.node_maintenance(on, &args.reason).await?,
-        Some(id) => match client.service_maintenance(id, on, &args.reason).await {
-            Err(e) if e.is_unknown() => return Err(unknown_instance(&client, id).await?),
+    let Some(word) = &args.service else {
+        client.node_maintenance(on, &args.reason).await?;
+        print_warning(&client, output);
+        if !on {
+            return report_end(&client, None, output).await;
+        }
+        output.done("this node is in maintenance")?;
+        return Ok(Exit::Done);
+    };
+    let target = MaintenanceTarget::local(&client, word, args.all_instances).await?;
+    for id in target.ids() {
+        match client.service_maintenance(id, on, &args.reason).await {
+            Err(error) if error.is_unknown() => return Err(unknown_instance(&client, id, true).await?),
             done => done?,
-        },
+        }
+        if on {
+            output.done(format_args!("{id} is in maintenance"))?;
+        }
+        print_warning(&client, output);
     }
-    let what = args.service.as_deref().unwrap_or("this node");
+    if !on {
+        return report_end(&client, Some(&target), output).await;
+    }
+    if !target.siblings.is_empty() {
+        output.note(format_args!(
+            "{word} is also the name of a service; add --all-instances to include {}",
+            target.siblings.join(", ")
+        ));
+    }
+    Ok(Exit::Done)
+}
+
+/// Confirms the end of the maintenance of `target`, or of the node, and says what stays in maintenance.
+async fn report_end(
+    client: &Client,
+    target: Option<&MaintenanceTarget>,
+    output: &mut Output<'_>,
+) -> Result<Exit, CliFailure> {
     // A caller may have the right to end it without the right to read.
-    let checks = if on { BTreeMap::new() } else { client.local_checks().await.unwrap_or_default() };
-    let mut drains = Vec::new();
-    if !on {
-        (drains, _) = remote_drains(&args, &client).await.unwrap_or_default();
-    }
-    let stays = drains.iter().any(|drain| args.service.is_some() || drain.service.is_none());
-    match args.service.as_deref().and_then(|id| inherited_maintenance(&checks, id)) {
-        Some(why) => output.done(why)?,
-        None if stays => output.done(format_args!("{what} is still excluded by a remote drain"))?,
-        None => output.done(format_args!("{what} is {} maintenance", if on { "in" } else { "out of" }))?,
-    }
-    print_warning(&client, output);
-    drains.iter().for_each(|drain| remote_drain::note_remaining(drain, output));
-    if !on {
-        let mut rows = in_maintenance(&client, None).await.unwrap_or_default();
-        // `shoal pods` registers a pod's first port a second time, for the bare name.
-        let is_same_port = |id: &str, other: &str| matches!(other.strip_prefix(id), Some("" | ":first"));
-        // The copy of an instance in Consul shows the end a moment later.
-        rows.retain(|row| row.id.is_none() || !row.reason.ends_with(IN_CONSUL));
-        rows.retain(|row| {
-            args.service.as_ref().zip(row.id.as_ref()).is_none_or(|(id, other)| is_same_port(id, other))
+    let checks = client.local_checks().await.unwrap_or_default();
+    let (drains, _) = remote_drains(client, None, target).await.unwrap_or_default();
+    let mut exit = Exit::Done;
+    for what in target.map_or_else(|| vec!["this node"], MaintenanceTarget::ids) {
+        let stays = drains.iter().any(|drain| match target {
+            Some(target) => target.is_covered_by(what, drain),
+            None => drain.service.is_none(),
         });
-        for row in rows {
+        match target.and_then(|_| inherited_maintenance(&checks, what)) {
+            Some(why) => output.done(why)?,
+            None if stays => output.done(format_args!("{what} is still excluded by a remote drain"))?,
+            None => output.done(format_args!("{what} is out of maintenance"))?,
+        }
+        if stays {
+            exit = Exit::No;
+        }
+    }
+    drains.iter().for_each(|drain| remote_drain::note_remaining(drain, output));
+    for row in in_maintenance(client).await.unwrap_or_default() {
+        let is_related = match (&row.id, target) {
+            // The copy of an instance in Consul shows the end a moment later.
+            (Some(_), _) if row.reason.ends_with(IN_CONSUL) => false,
+            // `shoal pods` registers a pod's first port a second time, for the bare name.
+            (Some(id), Some(target)) => {
+                target.contains(id.strip_suffix(":first").unwrap_or(id)) || target.siblings.contains(id)
+            }
+            (None, _) | (_, None) => true,
+        };
+        if is_related {
             output.note(on_one_line(&format!("{} stays in maintenance: {}", row.subject(), row.reason)));
         }
     }
-    Ok(if stays { Exit::No } else { Exit::Done })
+    Ok(exit)
 }
 
 async fn list(args: &Maintenance, client: &Client, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let mut rows =
-        if args.node.is_none() { in_maintenance(client, args.service.as_deref()).await? } else { Vec::new() };
-    let (mut drains, mut elsewhere) = remote_drains(args, client).await?;
+    let target = match (&args.service, &args.node) {
+        (Some(word), Some(node)) => Some(MaintenanceTarget::on_node(client, word, node.as_str()).await?),
+        (Some(word), None) => Some(MaintenanceTarget::local(client, word, args.all_instances).await?),
+        (None, _) => None,
+    };
+    let mut rows = if args.node.is_none() { in_maintenance(client).await? } else { Vec::new() };
+    if let Some(target) = &target {
+        rows.retain(|row| row.id.as_ref().is_none_or(|id| target.contains(id)));
+    }
+    let (mut drains, mut elsewhere) = remote_drains(client, args.node.as_ref(), target.as_ref()).await?;
     // Scripts take any row to mean that this host is in maintenance.
     if args.all || (output.width().is_some() && !output.is_json()) {
         drains.append(&mut elsewhere);
     }
     rows.extend(drains.into_iter().map(MaintenanceRow::remote));
-    let empty = match (&args.node, &args.service) {
+    let empty = match (&args.node, &target) {
         (Some(node), _) => format!("{node} has no such remote drain"),
-        (None, Some(id)) => inherited_maintenance(&client.local_checks().await?, id).unwrap_or_else(|| {
-            format!(
-                "{id} is not in maintenance; `shoal maintenance on --service {}` starts it",
-                shell_word(id)
-            )
-        }),
+        (None, Some(target)) => {
+            let (checks, word) = (client.local_checks().await?, &target.word);
+            target.ids().iter().find_map(|id| inherited_maintenance(&checks, id)).unwrap_or_else(|| {
+                let flag = if args.all_instances { " --all-instances" } else { "" };
+                format!(
+                    "{word} is not in maintenance; `shoal maintenance on --service {}{flag}` starts it",
+                    shell_word(word)
+                )
+            })
+        }
         (None, None) => "nothing is in maintenance on this host".to_owned(),
     };
     let cells = |row: &MaintenanceRow| match &row.remote {
@@ -156,28 +211,26 @@ async fn list(args: &Maintenance, client: &Client, output: &mut Output<'_>) -> R
     Ok(Exit::Done)
 }
 
-/// The remote drains that the flags select. Without `--node` and `--service`, the second list has other hosts' drains.
+/// The remote drains of `node`, or of this host, that cover any of `target`. If neither is given, the second list has other
+/// hosts' drains.
 async fn remote_drains(
-    args: &Maintenance,
     client: &Client,
+    node: Option<&NodeName>,
+    target: Option<&MaintenanceTarget>,
 ) -> Result<(Vec<DrainReport>, Vec<DrainReport>), CliFailure> {
     let mut drains = remote_drain::fetch(client).await?;
     if drains.is_empty() {
         return Ok(Default::default());
     }
-    let node = match &args.node {
+    let host = match node {
         Some(node) => node.to_string(),
         None => super::status::status_report(client).await?.node,
     };
-    if let Some(id) = &args.service {
-        let local = client.local_services().await?;
-        let name = local.get(id).map_or(id, |instance| &instance.name);
-        drains.retain(|drain| {
-            drain.service.as_ref().is_none_or(|word| word == id || word.eq_ignore_ascii_case(name))
-        });
+    if let Some(target) = target {
+        drains.retain(|drain| target.ids().iter().any(|id| target.is_covered_by(id, drain)));
     }
-    let (selected, others) = drains.into_iter().partition(|drain| drain.node.eq_ignore_ascii_case(&node));
-    Ok((selected, if args.node.is_none() && args.service.is_none() { others } else { Vec::new() }))
+    let (selected, others) = drains.into_iter().partition(|drain| drain.node.eq_ignore_ascii_case(&host));
+    Ok((selected, if node.is_none() && target.is_none() { others } else { Vec::new() }))
 }
 
 /// Explains that the instance `id` is excluded because one of its alias checks follows an instance in maintenance.
@@ -245,8 +298,8 @@ fn copied_maintenance(check: &Check) -> Option<(Option<String>, String)> {
         .then(|| (is_of_instance.then(|| id.to_owned()), format!("{}{IN_CONSUL}", check.output)))
 }
 
-/// What is in maintenance on this host, or what keeps one instance in it. Remote drains do not count.
-async fn in_maintenance(client: &Client, instance: Option<&str>) -> Result<Vec<MaintenanceRow>, CliFailure> {
+/// What is in maintenance on this host. Remote drains do not count.
+async fn in_maintenance(client: &Client) -> Result<Vec<MaintenanceRow>, CliFailure> {
     let checks = client.local_checks().await?;
     let rows =
         checks.values().filter(|check| check.is_maintenance() && check.name != CHECK_NAME).map(|check| {
@@ -269,6 +322,5 @@ async fn in_maintenance(client: &Client, instance: Option<&str>) -> Result<Vec<M
             remote: None,
         }));
     }
-    rows.retain(|row| instance.is_none() || row.id.is_none() || row.id.as_deref() == instance);
     Ok(rows)
 }
