@@ -10,6 +10,7 @@
 //! | `exit=N` | must end with that exit code |
 //! | `until` | repeated until its output matches the next block |
 //! | `forever` | left running until the page ends |
+//! | `terminal` | writes to a terminal, where commands use their layout for people |
 //! | `needs=A,B` | runs only where these programs are installed (`.ci/docs`) |
 //! | `not-run: WHY` | never run; WHY begins with one of [`REASONS`] |
 //!
@@ -141,7 +142,7 @@ impl Page {
             {
                 fault(&format!("not-run: {why}: expected a reason that begins with one of {REASONS:?}"));
             }
-            let known = ["until", "forever"];
+            let known = ["until", "forever", "terminal"];
             let named = ["host", "exit", "needs"];
             for word in &block.words {
                 let name = word.split_once('=').map(|(name, _)| name);
