@@ -157,6 +157,8 @@ pub struct Member {
     pub flapping: bool,
     /// Whether its agent announced that it restarts. Its services stay in use meanwhile.
     pub restarting: bool,
+    /// Whether it has failed, and is one of many hosts that come and go. Always `false` from an agent before 0.8.0.
+    pub gone: bool,
     /// When the agent learned its status, in milliseconds since 1970; `None` if the agent does not send it.
     pub since_unix_ms: Option<u64>,
 }
@@ -177,9 +179,10 @@ impl TryFrom<MemberReport> for Member {
             return Err(format!("status {:?}: expected alive, suspect, failed or left", answer.status));
         };
         let rtt = answer.rtt_ms.and_then(|ms| Duration::try_from_secs_f64(ms / 1_000.0).ok());
-        let MemberReport { name, address, tags, id, version, flapping, restarting, since_unix_ms, .. } =
-            answer;
-        Ok(Self { name, address, status, tags, rtt, id, version, flapping, restarting, since_unix_ms })
+        let MemberReport {
+            name, address, tags, id, version, flapping, restarting, gone, since_unix_ms, ..
+        } = answer;
+        Ok(Self { name, address, status, tags, rtt, id, version, flapping, restarting, gone, since_unix_ms })
     }
 }
 

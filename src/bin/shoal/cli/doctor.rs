@@ -6,6 +6,7 @@
 use super::Exit;
 use super::status::{agent_self, status_report};
 use super::support::args::Common;
+use super::support::routing_status::routing_rows;
 use super::support::service_health::HealthTable;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
@@ -19,9 +20,8 @@ use crate::doctor::offline;
 use crate::doctor::resolver::ResolverFacts;
 use crate::screen::wrap_options;
 use serde_json::{Value, json};
-use shoal::client::{Address, Client, Error};
-use shoal_types::api::{DoctorResponse, MemberReport};
-use std::net::SocketAddr;
+use shoal::client::{Address, Client, Error, Query};
+use shoal_types::api::{DoctorResponse, RoutingRow, ServiceHealth};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -99,7 +99,6 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         }
         Err(error) => return Err(error.into()),
     };
-    let (generations, _) = client.get_with_index::<Vec<MemberReport>>("/v1/shoal/members").await?;
     let status = status_report(&client).await?;
     // The agent does not send the keys over TCP or to users without administrator rights. The other facts
     // do not depend on them.
@@ -110,6 +109,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         let agent = agent_self(&client).await.unwrap_or_default();
         resolver = ResolverFacts::gather(&examination.node, &agent.debug_config).await;
     }
+    let services = HealthTable::fetch(&client, None).await.unwrap_or_default();
     let facts = Facts {
         resolver,
         catalog_state: status
@@ -122,7 +122,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         certificate_defects,
         consul_servers,
         is_about_one_node: args.node.is_some(),
-        started_unix_ms: generations.into_iter().map(|it| (it.name, it.generation)).collect(),
+        unavailable: unavailable_instances(&client, &services).await.unwrap_or_default(),
         members: client.members().await?,
         locked_out: census.failed_without(|id| census.accepts(id)).into_iter().map(str::to_owned).collect(),
         keys: census.keys,
@@ -130,7 +130,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         refusals,
         restricts_changes,
         warnings,
-        services: HealthTable::fetch(&client, None).await.unwrap_or_default().reports().cloned().collect(),
+        services: services.reports().cloned().collect(),
         pools: PoolFacts::all(&metrics),
         rejected: super::protect::rejected(&client).await?,
         drains: super::maintenance::remote_drain::fetch(&client).await?,
@@ -145,11 +145,9 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
     };
     let mut report = if args.local { judge::judge_this_host(&facts) } else { judge::judge(&facts) };
     let e = &facts.examination;
-    if !args.local
-        && args.node.is_none()
-        && let Ok(own) = e.advertised.parse::<SocketAddr>()
-    {
-        report.findings.extend(loopback::loopback_only(&client, own.ip()).await?);
+    if !args.local && args.node.is_none() {
+        let own = Query { node: Some(e.node.clone()), ..Query::default() };
+        report.findings.extend(loopback::loopback_only(&routing_rows(&client, None, &own).await?));
         report.sort();
     }
     let head = json!({"node": e.node, "cluster": e.cluster, "version": e.version, "examined": e.links.len()});
@@ -163,6 +161,17 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
     );
     print_report(&report, head, &title, output)?;
     Ok(if report.is_well() { Exit::Done } else { Exit::No })
+}
+
+async fn unavailable_instances(client: &Client, services: &HealthTable) -> Result<Vec<RoutingRow>, Error> {
+    let is_unavailable =
+        |name: &str| services.get(name).is_some_and(|report| report.health == ServiceHealth::Unavailable);
+    if !services.reports().any(|report| is_unavailable(&report.service)) {
+        return Ok(Vec::new());
+    }
+    let (mut rows, _): (Vec<RoutingRow>, _) = client.get_with_index("/v1/shoal/routing?causes").await?;
+    rows.retain(|row| is_unavailable(&row.service));
+    Ok(rows)
 }
 
 async fn of_service(client: &Client, service: &str, output: &mut Output<'_>) -> Result<Exit, CliFailure> {

@@ -6,13 +6,15 @@ use super::link::ClusterFlag;
 use super::services::{SelectionFlags, explain_no_match};
 use super::support::args::Common;
 use super::support::check_output;
-use super::support::routing_status::{RoutingTable, format_share};
+use super::support::routing_status::{format_share, routing_by_place};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
+use crate::console::routing::port_problem;
 use serde::Serialize;
 use shoal::client::{Check, Endpoint, Health, Instance, LookupPurpose, Query, RankedInstance};
 use shoal::serve::callers::ANY_CLUSTER;
 use shoal_protocol::model::{CheckStatus, visible_line};
+use shoal_types::InstanceCause;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of unhealthy instances that are explained one by one.
@@ -125,16 +127,17 @@ pub(super) async fn resolve(args: Resolve, output: &mut Output<'_>) -> Result<Ex
                     ));
                 }
             }
-            let all = client.health(&args.name, &Query::default()).await?;
+            let all = client.ranked(&args.name, &Query::default(), None).await?;
             let left_out = found.iter().filter_map(|it| Some((&it.instance, why_left_out(it)?)));
             let places: BTreeSet<_> = found.iter().map(|it| place(&it.instance)).collect();
             let unmatched = all
                 .iter()
-                .filter(|it| !places.contains(&place(it)))
-                .filter_map(|it| Some((it, why_unmatched(it, &query, args.port.as_deref())?)));
-            let routing = RoutingTable::fetch(&client, Some(&args.name), &Query::default()).await?;
+                .filter(|it| !places.contains(&place(&it.instance)))
+                .filter_map(|it| Some((&it.instance, why_unmatched(it, &query, args.port.as_deref())?)));
+            let routing = routing_by_place(&client, &args.name, &Query::default()).await?;
             for (it, mut why) in left_out.chain(unmatched) {
-                if let Some(problem) = routing.port_problem(&it.node.name, &it.service.id) {
+                let row = routing.get(&(it.node.name.clone(), it.service.id.clone()));
+                if let Some(problem) = row.and_then(|row| port_problem(&row.routing)) {
                     why = format!("{why}; {problem}");
                 }
                 output.note(format_args!(
@@ -151,7 +154,6 @@ pub(super) async fn resolve(args: Resolve, output: &mut Output<'_>) -> Result<Ex
     if found.is_empty() {
         return Err(explain_no_match(&client, &args.name, &query).await?);
     }
-    let found: Vec<Instance> = found.into_iter().map(|it| it.instance).collect();
     let room = output.width().map(|width| width.max(REASON_CHARS_MAX));
     Err(CliFailure::no(why_none_is_usable(&args.name, &found, room)))
 }
@@ -185,7 +187,8 @@ fn place(instance: &Instance) -> (&str, &str) {
 }
 
 /// Which flag drops an instance. `None` if it has changed since the lookup.
-fn why_unmatched(instance: &Instance, query: &Query, port: Option<&str>) -> Option<String> {
+fn why_unmatched(ranked: &RankedInstance, query: &Query, port: Option<&str>) -> Option<String> {
+    let instance = &ranked.instance;
     let service = &instance.service;
     let tag =
         query.tags.iter().find(|tag| service.tags.iter().all(|own| own.to_lowercase() != tag.to_lowercase()));
@@ -197,35 +200,51 @@ fn why_unmatched(instance: &Instance, query: &Query, port: Option<&str>) -> Opti
         (.., Some(port)) => Some(format!("it has no port named {port}")),
         _ if !query.passing || instance.health() == Health::Passing => None,
         _ if instance.health().is_usable() => Some("it has a warning, and --passing was given".to_owned()),
-        _ => Some(why_unhealthy(instance, Some(REASON_CHARS_MAX))),
+        _ => Some(why_excluded(ranked, Some(REASON_CHARS_MAX))),
     }
 }
 
 /// `None` if the instance is returned.
 fn why_left_out(ranked: &RankedInstance) -> Option<String> {
     if !ranked.instance.health().is_usable() {
-        return Some(why_unhealthy(&ranked.instance, Some(REASON_CHARS_MAX)));
+        return Some(why_excluded(ranked, Some(REASON_CHARS_MAX)));
     }
     Some(ranked.left_out?.explanation().to_owned())
 }
 
-pub(super) fn why_unhealthy(instance: &Instance, room: Option<usize>) -> String {
-    let critical = instance.checks.iter().filter(|check| check.status == CheckStatus::Critical);
-    critical.map(|check| reason(check, room)).collect::<Vec<_>>().join(", ")
+/// The agent's cause for an instance that the lookup has not ranked, with at most `room` characters of each check's output.
+pub(super) fn why_excluded(ranked: &RankedInstance, room: Option<usize>) -> String {
+    let checks = &ranked.instance.checks;
+    let Some(cause) = ranked.cause.filter(|cause| *cause != InstanceCause::Critical) else {
+        let critical = checks.iter().filter(|check| check.status == CheckStatus::Critical);
+        return critical.map(|check| reason(check, room)).collect::<Vec<_>>().join(", ");
+    };
+    // The check that the agent adds for a cause only repeats it.
+    let check = worst_check(&ranked.instance).filter(|check| check.id != cause.check_id());
+    match check.map(|check| check_text(check, room)) {
+        Some(text) if !text.is_empty() => format!("{} ({text})", cause.explanation()),
+        Some(_) | None => cause.explanation().to_owned(),
+    }
 }
 
-fn why_none_is_usable(name: &str, instances: &[Instance], room: Option<usize>) -> String {
+/// The first of the checks that give the instance its status. `None` if all pass.
+pub(super) fn worst_check(instance: &Instance) -> Option<&Check> {
+    let health = instance.health();
+    instance.checks.iter().find(|check| health != Health::Passing && Health::of([*check]) == health)
+}
+
+fn check_text(check: &Check, room: Option<usize>) -> String {
+    check_output::one_line(if check.is_maintenance() { &check.notes } else { &check.output }, room)
+}
+
+fn why_none_is_usable(name: &str, instances: &[RankedInstance], room: Option<usize>) -> String {
     let mut lines = vec![match instances {
         [_] => format!("the only instance of {name} is not usable:"),
         _ => format!("none of the {} instances of {name} is usable:", instances.len()),
     }];
-    for instance in instances.iter().take(EXPLAINED_MAX) {
-        lines.push(format!(
-            "  {} on {}: {}",
-            instance.service.id,
-            instance.node.name,
-            why_unhealthy(instance, room)
-        ));
+    for ranked in instances.iter().take(EXPLAINED_MAX) {
+        let (node, id) = place(&ranked.instance);
+        lines.push(format!("  {id} on {node}: {}", why_excluded(ranked, room)));
     }
     if instances.len() > EXPLAINED_MAX {
         lines.push(format!("  and {} more", instances.len() - EXPLAINED_MAX));
@@ -236,7 +255,7 @@ fn why_none_is_usable(name: &str, instances: &[Instance], room: Option<usize>) -
 /// Explains a check that is not passing, with at most `room` characters of its output. `None` means no limit.
 pub(super) fn reason(check: &Check, room: Option<usize>) -> String {
     let name = title(&check.id, &check.name);
-    let why = check_output::one_line(if check.is_maintenance() { &check.notes } else { &check.output }, room);
+    let why = check_text(check, room);
     if !why.is_empty() {
         return format!("{name} is {} ({why})", check.status.as_str());
     }

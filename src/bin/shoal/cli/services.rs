@@ -1,19 +1,22 @@
 //! `shoal services`: lists services, or one service's instances.
 
 use super::Exit;
+use super::checks::title;
 use super::link::ClusterFlag;
+use super::resolve::worst_check;
 use super::support::args::Common;
 use super::support::routing_status::{
-    InstanceLine, NOTE_CHARS_MAX, RoutingTable, instances_at, print_instances, routing_rows,
+    NOTE_CHARS_MAX, instances_at, print_instances, returned_weight, routing_by_place, routing_rows,
 };
-use super::support::service_health::{self, HealthTable};
-use super::support::service_name;
+use super::support::service_health::{self, HealthTable, ServiceOverview};
+use super::support::{check_output, service_name};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
+use crate::console::table::shown_cells;
 use serde::Serialize;
-use shoal::client::{Client, Endpoint, Health, Instance, Query};
+use shoal::client::{Client, Health, Instance, Query};
 use shoal::serve::history::when::When;
-use shoal_protocol::model::{CheckStatus, ServiceHealth};
+use shoal_protocol::model::ServiceHealth;
 use shoal_types::api::{Routing, RoutingRow};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,9 +45,12 @@ impl SelectionFlags {
 /// Flags of `shoal services`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Without NAME, the HEALTH column shows what callers get; see docs/service-health.md.\n\
-    With NAME, the RETURNED column shows whether lookups on this host return each instance,\n\
-    SHARE is its part of this host's traffic, and NOTE explains any exclusion.\n\
+    after_help = "On a terminal, each service shows its HEALTH (see docs/service-health.md), how many instances\n\
+    lookups on this host return, and one reason for each of the rest. With NAME, RETURNED says that for\n\
+    each instance, and NOTE has the details. Other output has the statuses of checks instead: the\n\
+    columns PASSING, WARNING and CRITICAL, or with NAME, STATUS and the reason in NOTE.\n\
+    SHARE is an instance's part of the weight of all returned instances. It does not apply to DNS\n\
+    address records (A and AAAA), which carry no weights.\n\
     JSON fields without NAME: service, instances, passing, warning, critical, last_resort, tags,\n\
     health (healthy, degraded, standby, last_resort, conflict, unavailable or vanished), reason,\n\
     since_unix_ms.\n\
@@ -52,8 +58,10 @@ impl SelectionFlags {
     warning, critical or maintenance), in_use_because (null while the node's agent is responding),\n\
     last_resort (true if no member could verify the instance), checks (each with id, name, status,\n\
     output), reason (why the instance is critical or in maintenance, otherwise null), returned, left_out\n\
-    (a one-word reason for exclusion), why (a human-readable form of left_out), zone, region, priority,\n\
-    port_check (open, mute, hung, closed or abandoned; absent if there was no port check).\n\
+    (a one-word reason for exclusion), why (the reason as a sentence), zone, region, priority,\n\
+    port_check (open, mute, hung, closed or abandoned; absent if there was no port check), verdict\n\
+    (usable, last_resort or excluded), cause (the one reason in one word, or what is wrong with a\n\
+    returned instance), label (the cause for people), problem (whether it needs attention).\n\
     JSON fields with --at: as with NAME, except for meta, in_use_because, last_resort, checks and\n\
     port_check.\n\
     Exit status 1: NAME has no instances, or none that match the filters, or the history does not cover\n\
@@ -98,68 +106,77 @@ pub(super) async fn services(args: Services, output: &mut Output<'_>) -> Result<
 
 #[derive(Debug, Serialize)]
 struct ServiceRow<'a> {
-    service: String,
+    service: &'a str,
     instances: usize,
     passing: usize,
     warning: usize,
     critical: usize,
     last_resort: usize,
-    tags: BTreeSet<String>,
-    /// These three are `None` if the service has appeared since its health was fetched.
+    tags: BTreeSet<&'a str>,
     health: Option<ServiceHealth>,
     reason: Option<&'a str>,
     since_unix_ms: Option<u64>,
+    #[serde(skip)]
+    overview: &'a ServiceOverview,
 }
 
-async fn summary(client: &Client, query: &Query, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let (mut rows, filtered) = (Vec::new(), *query != Query::default());
-    let mut services: BTreeMap<String, Vec<RoutingRow>> = BTreeMap::new();
-    // Unlike a caller's lookup, `passing` also lists waiting standbys.
-    for row in routing_rows(client, None, &Query { passing: false, ..query.clone() }).await? {
-        if !query.passing || row.status == Health::Passing || row.last_resort {
-            services.entry(row.service.to_lowercase()).or_default().push(row);
-        }
-    }
-    let healths = HealthTable::fetch(client, None).await?;
-    let vanished = healths.reports().filter(|report| report.health == ServiceHealth::Vanished && !filtered);
-    services.extend(vanished.map(|report| (report.service.to_lowercase(), Vec::new())));
-    for (key, instances) in services {
-        let report = healths.get(&key);
-        let name = report.map_or_else(|| instances[0].service.clone(), |report| report.service.clone());
+impl<'a> From<&'a ServiceOverview> for ServiceRow<'a> {
+    fn from(overview: &'a ServiceOverview) -> Self {
+        let (instances, report) = (&overview.instances, overview.report.as_ref());
         let count = |wanted: &[Health]| instances.iter().filter(|row| wanted.contains(&row.status)).count();
-        rows.push(ServiceRow {
+        Self {
+            service: &overview.name,
             instances: instances.len(),
             passing: count(&[Health::Passing]),
             warning: count(&[Health::Warning]),
             critical: count(&[Health::Critical, Health::Maintenance]),
             last_resort: instances.iter().filter(|row| row.last_resort).count(),
-            tags: instances.iter().flat_map(|row| row.tags.iter().cloned()).collect(),
-            service: name,
+            tags: instances.iter().flat_map(|row| &row.tags).map(String::as_str).collect(),
             health: report.map(|report| report.health),
             reason: report.map(|report| report.reason.as_str()),
             since_unix_ms: report.map(|report| report.since_unix_ms),
-        });
+            overview,
+        }
     }
-    rows.sort_by(|one, other| one.service.cmp(&other.service));
+}
+
+async fn summary(client: &Client, query: &Query, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
+    let filtered = *query != Query::default();
+    // Unlike a caller's lookup, `passing` also lists waiting standbys.
+    let mut instances = routing_rows(client, None, &Query { passing: false, ..query.clone() }).await?;
+    instances.retain(|row| !query.passing || row.status == Health::Passing || row.last_resort);
+    let services = ServiceOverview::group(instances, HealthTable::fetch(client, None).await?, !filtered);
+    let rows: Vec<ServiceRow<'_>> = services.iter().map(ServiceRow::from).collect();
+    // Counts of statuses would contradict the health: a drained instance counts as critical, and a silent one as passing.
+    let for_people = output.is_for_people();
+    let columns = [
+        ("SERVICE", true),
+        ("INSTANCES", !for_people),
+        ("PASSING", !for_people),
+        ("WARNING", !for_people),
+        ("CRITICAL", !for_people),
+        ("LAST RESORT", !for_people && rows.iter().any(|row| row.last_resort > 0)),
+        ("TAGS", !for_people || rows.iter().any(|row| !row.tags.is_empty())),
+        ("HEALTH", true),
+        ("INSTANCES", for_people),
+    ];
+    let health = if for_people { service_health::state_with_age } else { service_health::describe };
+    let cells = |row: &ServiceRow<'_>| {
+        let cells = [
+            row.service.to_owned(),
+            row.instances.to_string(),
+            row.passing.to_string(),
+            row.warning.to_string(),
+            row.critical.to_string(),
+            row.last_resort.to_string(),
+            Vec::from_iter(row.tags.iter().copied()).join(","),
+            row.overview.report.as_ref().map(health).unwrap_or_default(),
+            row.overview.returned(),
+        ];
+        shown_cells(&columns, cells)
+    };
     let empty = if filtered { "no instance matches the filters" } else { "no services are registered" };
-    let any_last_resort = rows.iter().any(|row| row.last_resort > 0);
-    let mut header =
-        vec!["SERVICE", "INSTANCES", "PASSING", "WARNING", "CRITICAL", "LAST RESORT", "TAGS", "HEALTH"];
-    header.retain(|name| any_last_resort || *name != "LAST RESORT");
-    output.list(
-        &rows,
-        &header,
-        |row| {
-            let tags: Vec<&str> = row.tags.iter().map(String::as_str).collect();
-            let mut cells = vec![row.service.clone()];
-            cells.extend([row.instances, row.passing, row.warning, row.critical].map(|n| n.to_string()));
-            cells.extend(any_last_resort.then(|| row.last_resort.to_string()));
-            cells.push(tags.join(","));
-            cells.push(healths.get(&row.service).map(service_health::describe).unwrap_or_default());
-            cells
-        },
-        empty,
-    )?;
+    output.list(&rows, &shown_cells(&columns, columns.map(|(name, _)| name)), cells, empty)?;
     Ok(Exit::Done)
 }
 
@@ -178,7 +195,7 @@ struct InstanceRow<'a> {
     reason: Option<String>,
     last_resort: bool,
     checks: Vec<CheckRow<'a>>,
-    /// `None` if the instance has appeared since the routing was fetched.
+    /// `None` if the instance has gone before the routing was fetched.
     #[serde(flatten)]
     routing: Option<&'a Routing>,
 }
@@ -206,7 +223,7 @@ impl<'a> From<&'a Instance> for InstanceRow<'a> {
             weight: service.weights.passing,
             status: instance.health(),
             in_use_because: instance.in_use_because(),
-            reason: why_unusable(instance),
+            reason: describe_worst_check(instance, true).filter(|_| !instance.health().is_usable()),
             last_resort: instance.is_last_resort(),
             checks: checks
                 .map(|c| CheckRow { id: &c.id, name: &c.name, status: c.status.as_str(), output: &c.output })
@@ -216,20 +233,18 @@ impl<'a> From<&'a Instance> for InstanceRow<'a> {
     }
 }
 
-/// The reason of a maintenance, or else the first critical check.
-fn why_unusable(instance: &Instance) -> Option<String> {
+/// Describes the check that gives the instance its status. The agent's own description lacks the check's name.
+fn describe_worst_check(instance: &Instance, with_status: bool) -> Option<String> {
     const ROOM: Option<usize> = Some(NOTE_CHARS_MAX);
-    if let Some(check) = instance.checks.iter().find(|check| check.is_maintenance()) {
+    let check = worst_check(instance)?;
+    Some(if check.is_maintenance() {
         let whole = if check.service_id.is_empty() { "whole node: " } else { "" };
-        return Some(format!("{whole}{}", super::support::check_output::one_line(&check.notes, ROOM)));
-    }
-    let critical = instance.checks.iter().find(|check| check.status == CheckStatus::Critical)?;
-    Some(super::resolve::reason(critical, ROOM))
-}
-
-fn first_warning(instance: &Instance) -> Option<String> {
-    let check = instance.checks.iter().find(|check| check.status == CheckStatus::Warning)?;
-    Some(super::resolve::reason(check, Some(NOTE_CHARS_MAX)))
+        format!("{whole}{}", check_output::one_line(&check.notes, ROOM))
+    } else if with_status || check.output.is_empty() {
+        super::resolve::reason(check, ROOM)
+    } else {
+        format!("{}: {}", title(&check.id, &check.name), check_output::one_line(&check.output, ROOM))
+    })
 }
 
 async fn instances(
@@ -245,34 +260,30 @@ async fn instances(
         }
         return Err(explain_no_match(client, name, query).await?);
     }
-    let routing = RoutingTable::fetch(client, Some(name), query).await?;
-    let rows = found
-        .iter()
-        .map(|it| InstanceRow { routing: routing.get(&it.node.name, &it.service.id), ..it.into() });
-    let rows: Vec<InstanceRow<'_>> = rows.collect();
+    let routing = routing_by_place(client, name, query).await?;
+    let routed =
+        |instance: &Instance| routing.get(&(instance.node.name.clone(), instance.service.id.clone()));
     if output.is_json() {
-        output.json(&rows)?;
-    } else {
-        let warnings: Vec<Option<String>> = found.iter().map(first_warning).collect();
-        let lines = rows.iter().zip(&warnings).map(|(row, warning)| InstanceLine {
-            cells: [
-                row.node.to_owned(),
-                row.id.to_owned(),
-                Endpoint::join(row.address, row.port),
-                row.status.to_string(),
-                row.tags.join(","),
-            ],
-            routing: row.routing,
-            share: routing.share_of(row.node, row.id),
-            note: row.reason.as_deref().or(row.in_use_because).or(warning.as_deref()),
-        });
-        print_instances(&lines.collect::<Vec<_>>(), output)?;
-        let healths = HealthTable::fetch(client, Some(name)).await?;
-        if let Some(report) = healths.get(name).filter(|report| report.health != ServiceHealth::Healthy) {
-            output.flush()?;
-            output.note(service_health::sentence(report));
-            service_health::print_crashes(report, output);
-        }
+        let row =
+            |instance| InstanceRow { routing: routed(instance).map(|row| &row.routing), ..instance.into() };
+        output.json(&found.iter().map(row).collect::<Vec<_>>())?;
+        return Ok(Exit::Done);
+    }
+    let mut rows = Vec::new();
+    for instance in &found {
+        // It has been deregistered between the two requests.
+        let Some(row) = routed(instance) else { continue };
+        let reason = describe_worst_check(instance, !output.is_for_people()).or_else(|| row.reason.clone());
+        rows.push(RoutingRow { status: instance.health(), reason, ..row.clone() });
+    }
+    print_instances(&rows, returned_weight(routing.values()), output)?;
+    let healths = HealthTable::fetch(client, Some(name)).await?;
+    let Some(report) = healths.get(name) else { return Ok(Exit::Done) };
+    if report.health != ServiceHealth::Healthy {
+        output.note(service_health::sentence(report));
+        service_health::print_crashes(report, output);
+    } else if output.is_for_people() {
+        output.note(format_args!("{} is {}: {}", report.service, report.health, report.reason));
     }
     Ok(Exit::Done)
 }

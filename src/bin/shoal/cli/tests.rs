@@ -2,6 +2,7 @@
 
 mod lookup_model;
 mod maintenance;
+mod verdicts;
 
 use super::support::status_age::ago;
 use super::{Exit, run};

@@ -4,7 +4,7 @@
 //! is a standby or in another zone.
 
 use super::Exit;
-use super::resolve::why_unhealthy;
+use super::resolve::why_excluded;
 use super::support::args::{self, Common};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
@@ -68,11 +68,11 @@ impl Wait {
         // Read on both sides of the health, which must not come from another holder.
         let before = if self.pid.is_some() { client.held_ids().await? } else { Vec::new() };
         let query = Query { node: client.status().await?.node, ..Query::default() };
-        let found = client.health(&self.name, &query).await?;
+        let found = client.ranked(&self.name, &query, None).await?;
         let after = if self.pid.is_some() { client.held_ids().await? } else { Vec::new() };
         let (mut why, mut other) = (None, String::new());
-        for instance in found {
-            let service = &instance.service;
+        for ranked in found {
+            let (instance, service) = (&ranked.instance, &ranked.instance.service);
             if self.port.is_some_and(|port| service.port != port)
                 || self.id.as_ref().is_some_and(|id| service.id != *id)
             {
@@ -81,15 +81,15 @@ impl Wait {
             }
             let is_served = |pid| serves(pid, service, &before) && serves(pid, service, &after);
             why = Some(match self.pid {
-                _ if !instance.health().is_usable() => why_unhealthy(&instance, None),
+                _ if !instance.health().is_usable() => why_excluded(&ranked, None),
                 Some(pid) if !is_served(Pid::from_raw(pid)) => {
                     format!("{} is healthy, but not because of process {pid}", service.id)
                 }
                 // A check that was copied from another instance can pass before this one listens.
-                Some(pid) if !is_open(client, Pid::from_raw(pid), &instance).await => {
-                    format!("{} is healthy, but nothing listens at {}", service.id, Endpoint::from(&instance))
+                Some(pid) if !is_open(client, Pid::from_raw(pid), instance).await => {
+                    format!("{} is healthy, but nothing listens at {}", service.id, Endpoint::from(instance))
                 }
-                _ => return Ok(Ok(instance)),
+                _ => return Ok(Ok(ranked.instance)),
             });
         }
         if why.is_none() && !other.is_empty() {

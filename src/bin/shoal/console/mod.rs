@@ -3,6 +3,7 @@
 pub(crate) mod drains;
 pub(crate) mod failure;
 pub(crate) mod output;
+pub(crate) mod routing;
 pub(crate) mod signals;
 pub(crate) mod spans;
 pub(crate) mod table;

@@ -42,6 +42,11 @@ impl<'a> Output<'a> {
         self.width
     }
 
+    /// Whether a person reads the result. Scripts get the documented columns or JSON.
+    pub(crate) fn is_for_people(&self) -> bool {
+        self.width.is_some() && !self.is_json()
+    }
+
     pub(crate) fn set(&mut self, format: OutputFormat, quiet: bool) {
         self.format = format;
         self.quiet = quiet;

@@ -71,6 +71,11 @@ impl TextTable {
     }
 }
 
+/// Drops the cells of the `columns` whose flag says that they are not shown.
+pub(crate) fn shown_cells<T, const N: usize>(columns: &[(&str, bool); N], cells: [T; N]) -> Vec<T> {
+    cells.into_iter().zip(columns).filter(|(_, (_, is_shown))| *is_shown).map(|(cell, _)| cell).collect()
+}
+
 /// Replaces runs of white space and control characters by single spaces, and escapes other invisible
 /// characters.
 pub(crate) fn on_one_line(text: &str) -> String {

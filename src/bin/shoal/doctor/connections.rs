@@ -60,14 +60,14 @@ pub(crate) async fn examine_service(client: &Client, name: &str) -> Result<Docto
     let mut report = DoctorReport::default();
     let returned = client.resolve(name).await?;
     let instances = client.health(name, &Query::default()).await?;
+    let query = url::form_urlencoded::Serializer::new(String::new()).append_pair("service", name).finish();
+    let (mut reports, _): (Vec<HealthReport>, _) =
+        client.get_with_index(&format!("/v1/shoal/services?{query}")).await?;
+    let health = reports.pop();
     if returned.is_empty() {
         report.add(
             DoctorFinding::new(FindingName::ServiceUnavailable, Severity::Warning, name)
-                .seen(if instances.is_empty() {
-                    "no instance is registered"
-                } else {
-                    "no instance is usable"
-                })
+                .seen(health.as_ref().map_or("no instance is registered", |health| &health.reason))
                 .means("lookups return nothing")
                 .remedy("run `shoal services` to see the names of the services and the reasons"),
         );
@@ -94,8 +94,11 @@ pub(crate) async fn examine_service(client: &Client, name: &str) -> Result<Docto
         .filter(|instance| instance.service.port != 0)
         .map(examine_excluded);
     report.findings.extend(stream::iter(attempts).buffered(CONCURRENT_MAX).collect::<Vec<_>>().await);
-    if returned.is_empty() {
-        report.findings.extend(examine_writers(client, name, &instances).await?);
+    if let Some(health) = &health
+        && returned.is_empty()
+        && (health.single_writer || health.last_writer.is_some())
+    {
+        report.findings.extend(examine_writers(client, name, health, &instances).await?);
     }
     report.sort();
     Ok(report)
@@ -106,15 +109,9 @@ pub(crate) async fn examine_service(client: &Client, name: &str) -> Result<Docto
 async fn examine_writers(
     client: &Client,
     name: &str,
+    health: &HealthReport,
     instances: &[Instance],
 ) -> Result<Vec<DoctorFinding>, Error> {
-    let query = url::form_urlencoded::Serializer::new(String::new()).append_pair("service", name).finish();
-    let (reports, _): (Vec<HealthReport>, _) =
-        client.get_with_index(&format!("/v1/shoal/services?{query}")).await?;
-    let is_of_writer = |report: &HealthReport| report.single_writer || report.last_writer.is_some();
-    let Some(health) = reports.into_iter().find(is_of_writer) else {
-        return Ok(Vec::new());
-    };
     let last = health.last_writer.clone().filter(|writer| writer.port != 0);
     let is_conflict = health.health == ServiceHealth::Conflict;
     let mut findings = Vec::from_iter(is_conflict.then(|| {
@@ -188,7 +185,7 @@ fn claims_to_write(instance: &Instance, is_conflict: bool) -> bool {
     // The checks that agents add, for maintenance or a conflict, begin with an underscore.
     let is_own = |check: &&Check| !check.service_id.is_empty() && !check.id.starts_with('_');
     let own: Vec<_> = instance.checks.iter().filter(is_own).collect();
-    let is_drained = instance.checks.iter().any(|check| check.kind == "maintenance");
+    let is_drained = instance.checks.iter().any(Check::is_maintenance);
     own.iter().all(|check| check.status != CheckStatus::Critical)
         && (!own.is_empty() || (is_conflict && !is_drained))
 }

@@ -42,7 +42,6 @@ pub(crate) use pools::PoolFacts;
 use shoal::client::{Key, Member};
 use shoal_protocol::model::{ClusterLink, Examination, HealthReport, MemberStatus, RestartForecast};
 use shoal_types::api::{KeyReport, RefusalEntry, ServerDiagnosis};
-use std::collections::BTreeMap;
 pub(crate) use xds::XdsFacts;
 
 /// The file of the agent's socket.
@@ -64,8 +63,8 @@ pub(crate) struct Facts {
     pub(crate) missing_members: Vec<String>,
     /// All members that the agent knows, including itself.
     pub(crate) members: Vec<Member>,
-    /// The generation of each member, which is when its agent started unless its clock was wrong.
-    pub(crate) started_unix_ms: BTreeMap<String, u64>,
+    /// The instances of the unavailable services.
+    pub(crate) unavailable: Vec<shoal_types::api::RoutingRow>,
     /// The cluster's keys. Empty if gossip is not encrypted or the agent did not send the keys.
     pub(crate) keys: Vec<Key>,
     /// The failed members that have none of them.

@@ -3,27 +3,23 @@
 //! It reads the kernel's table of listeners. Monitors run the plain doctor regularly, so it must not connect to any server.
 
 use super::finding::{DoctorFinding, FindingName, Severity};
-use shoal::client::{Client, Error, Health};
 use shoal::host::os::listeners::{ListeningSocket, TcpListeners};
-use std::collections::{BTreeMap, BTreeSet};
+use shoal_types::Usability;
+use shoal_types::api::RoutingRow;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
-use std::slice;
 
-/// Reports the usable instances of this host whose port is open only on loopback. `node` is the agent's address.
-pub(crate) async fn loopback_only(client: &Client, node: IpAddr) -> Result<Vec<DoctorFinding>, Error> {
-    let (services, checks) = (client.local_services().await?, client.local_checks().await?);
+/// Reports the usable ones among this host's `instances` whose port is open only on loopback.
+pub(crate) fn loopback_only(instances: &[RoutingRow]) -> Vec<DoctorFinding> {
     let mut listeners: BTreeMap<u16, Vec<ListeningSocket>> = BTreeMap::new();
     for socket in TcpListeners::current() {
         listeners.entry(socket.address.port()).or_default().push(socket);
     }
-    // The ID is empty for a check of the node.
-    let failing = checks.values().filter(|check| Health::of(slice::from_ref(*check)) > Health::Warning);
-    let unusable: BTreeSet<&str> = failing.map(|check| check.service_id.as_str()).collect();
     let mut findings = Vec::new();
-    for service in services.values() {
-        let ip = if service.address.is_empty() { Ok(node) } else { service.address.parse() };
-        let (Ok(ip), Some(bound)) = (ip, listeners.get(&service.port)) else { continue };
-        let is_usable = !unusable.contains("") && !unusable.contains(service.id.as_str());
+    for service in instances {
+        let (Ok(ip), Some(bound)) = (service.address.parse(), listeners.get(&service.port)) else { continue };
+        // An agent of 0.7.0 sends only the status.
+        let is_usable = service.routing.verdict == Usability::Usable && service.status.is_usable();
         // Only an address of this host can be bound. The command may run in a container, or the instance elsewhere.
         if is_usable && accepts_only_on_loopback(bound, ip) && UdpSocket::bind((ip, 0)).is_ok() {
             findings.push(
@@ -37,7 +33,7 @@ pub(crate) async fn loopback_only(client: &Client, node: IpAddr) -> Result<Vec<D
             );
         }
     }
-    Ok(findings)
+    findings
 }
 
 /// Whether these listeners accept connections to loopback, and refuse those to `ip`.

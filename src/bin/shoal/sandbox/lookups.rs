@@ -4,6 +4,7 @@ use super::control::SandboxState;
 use super::directory::HostDescription;
 use super::faults::NetworkFaults;
 use super::isolation::NetworkStack;
+use crate::console::routing::reason_after_status;
 use crate::console::table::on_one_line;
 use anyhow::{Context as _, bail};
 use serde::Deserialize;
@@ -192,8 +193,7 @@ async fn describe_lookups(
         let RoutingRow { service, node, address, port, status, routing, .. } = &row;
         let zone = routing.zone.as_ref().map(|zone| format!(" in zone {zone}")).unwrap_or_default();
         let verb = if routing.returned { "return" } else { "exclude" };
-        let why =
-            row.reason.as_ref().or(routing.why.as_ref()).map(|why| format!(": {why}")).unwrap_or_default();
+        let why = reason_after_status(&row).map(|why| format!(": {why}")).unwrap_or_default();
         lines.push(format!(
             "  {}",
             on_one_line(&format!(

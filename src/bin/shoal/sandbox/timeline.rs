@@ -3,6 +3,7 @@
 //! The agents' own history cannot serve for this. It lacks the faults, its lines about checks bury the rest, and a dead host's
 //! is out of reach.
 
+use crate::console::routing::cause_of;
 use crate::console::table::on_one_line;
 use serde::{Deserialize, Serialize};
 use shoal::client::Client;
@@ -191,9 +192,9 @@ fn describe_services(rows: &[RoutingRow]) -> BTreeMap<String, LookupText> {
 fn describe_service(name: &str, rows: &[&RoutingRow], label: fn(&RoutingRow) -> String) -> String {
     let (mut returned, mut excluded) = (BTreeSet::new(), BTreeSet::new());
     for row in rows {
-        match &row.routing.left_out {
-            None => returned.insert(label(row)),
-            Some(why) => excluded.insert(format!("{}: {why}", label(row))),
+        match cause_of(&row.routing) {
+            Some(cause) if !row.routing.returned => excluded.insert(format!("{}: {cause}", label(row))),
+            Some(_) | None => returned.insert(label(row)),
         };
     }
     let [returned, excluded] = [returned, excluded].map(|list| Vec::from_iter(list).join(", "));

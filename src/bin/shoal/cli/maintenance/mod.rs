@@ -182,7 +182,7 @@ async fn list(args: &Maintenance, client: &Client, output: &mut Output<'_>) -> R
     }
     let (mut drains, mut elsewhere) = remote_drains(client, args.node.as_ref(), target.as_ref()).await?;
     // Scripts take any row to mean that this host is in maintenance.
-    if args.all || (output.width().is_some() && !output.is_json()) {
+    if args.all || output.is_for_people() {
         drains.append(&mut elsewhere);
     }
     rows.extend(drains.into_iter().map(MaintenanceRow::remote));

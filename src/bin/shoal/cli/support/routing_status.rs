@@ -6,23 +6,17 @@ use crate::cli::services::SelectionFlags;
 use crate::cli::support::check_output;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
+use crate::console::routing::{evidence, label_of, reason_after_status};
+use crate::console::table::shown_cells;
 use jiff::ZonedDateTime;
 use shoal::client::{Client, Endpoint, Error, Query};
 use shoal::serve::history::when::{self, When};
 use shoal_protocol::model::{Health, ServiceHealth};
-use shoal_types::api::{PastInstances, Routing, RoutingRow};
+use shoal_types::api::{PastInstances, ReturnedCounts, RoutingRow};
 use std::collections::BTreeMap;
 
 /// Characters for the reason of an instance.
 pub(in crate::cli) const NOTE_CHARS_MAX: usize = 80;
-
-/// The routing of instances, by node and ID.
-#[derive(Debug, Default)]
-pub(in crate::cli) struct RoutingTable {
-    rows: BTreeMap<(String, String), (Routing, u16)>,
-    /// Of the returned instances.
-    total_weight: u64,
-}
 
 /// The instances that match, of one service or of all.
 pub(in crate::cli) async fn routing_rows(
@@ -39,47 +33,19 @@ pub(in crate::cli) async fn routing_rows(
     Ok(client.get_with_index(&path_with("/v1/shoal/routing", parameters)).await?.0)
 }
 
-impl RoutingTable {
-    /// For the instances of a service or of all, as lookups with the tags and the health of `query` rank them.
-    pub(in crate::cli) async fn fetch(
-        client: &Client,
-        service: Option<&str>,
-        query: &Query,
-    ) -> Result<Self, Error> {
-        Ok(routing_rows(client, service, &Query { node: None, ..query.clone() }).await?.into_iter().collect())
-    }
-
-    pub(in crate::cli) fn get(&self, node: &str, id: &str) -> Option<&Routing> {
-        self.rows.get(&(node.to_owned(), id.to_owned())).map(|(routing, _)| routing)
-    }
-
-    /// A returned instance's part of this host's traffic, such as `5 %`. The table must be that of one service.
-    pub(in crate::cli) fn share_of(&self, node: &str, id: &str) -> Option<String> {
-        let (_, weight) =
-            self.rows.get(&(node.to_owned(), id.to_owned())).filter(|(routing, _)| routing.returned)?;
-        Some(format_share((*weight).into(), self.total_weight))
-    }
-
-    /// What the last port check found wrong with an instance.
-    pub(in crate::cli) fn port_problem(&self, node: &str, id: &str) -> Option<&'static str> {
-        self.get(node, id)?.port_check?.problem()
-    }
-
-    /// The health that lookups see. A last resort is critical by its checks, but has a warning while it is returned.
-    pub(in crate::cli) fn health_of(&self, node: &str, id: &str, of_checks: Health) -> Health {
-        let is_last_resort =
-            of_checks == Health::Critical && self.get(node, id).is_some_and(|it| it.returned);
-        if is_last_resort { Health::Warning } else { of_checks }
-    }
+/// The instances of a service by node and ID, as lookups with the tags and the health of `query` rank them.
+pub(in crate::cli) async fn routing_by_place(
+    client: &Client,
+    service: &str,
+    query: &Query,
+) -> Result<BTreeMap<(String, String), RoutingRow>, Error> {
+    let rows = routing_rows(client, Some(service), &Query { node: None, ..query.clone() }).await?;
+    Ok(rows.into_iter().map(|row| ((row.node.clone(), row.id.clone()), row)).collect())
 }
 
-impl FromIterator<RoutingRow> for RoutingTable {
-    fn from_iter<I: IntoIterator<Item = RoutingRow>>(rows: I) -> Self {
-        let rows: BTreeMap<_, _> =
-            rows.into_iter().map(|row| ((row.node, row.id), (row.routing, row.weight))).collect();
-        let returned = rows.values().filter(|(routing, _)| routing.returned);
-        Self { total_weight: returned.map(|(_, weight)| u64::from(*weight)).sum(), rows }
-    }
+/// The sum of the weights of the returned instances.
+pub(in crate::cli) fn returned_weight<'a>(rows: impl IntoIterator<Item = &'a RoutingRow>) -> u64 {
+    rows.into_iter().filter(|row| row.routing.returned).map(|row| u64::from(row.weight)).sum()
 }
 
 /// Never rounds a share to nothing or to everything.
@@ -93,60 +59,49 @@ pub(in crate::cli) fn format_share(weight: u64, total: u64) -> String {
     }
 }
 
-/// One instance in the table of `shoal services NAME`.
-pub(in crate::cli) struct InstanceLine<'a> {
-    /// Node, ID, address, status and tags.
-    pub(in crate::cli) cells: [String; 5],
-    pub(in crate::cli) routing: Option<&'a Routing>,
-    pub(in crate::cli) share: Option<String>,
-    /// Why it is not healthy, or why it is in use without its agent.
-    pub(in crate::cli) note: Option<&'a str>,
-}
-
-impl InstanceLine<'_> {
-    fn note(&self) -> String {
-        let is_usable = ["passing", "warning"].contains(&self.cells[3].as_str());
-        let excluded = self.routing.and_then(|it| it.why.as_deref()).filter(|_| is_usable);
-        let port_problem = self.routing.and_then(|routing| routing.port_check?.problem());
-        let parts: Vec<&str> = [excluded, self.note, port_problem].into_iter().flatten().collect();
-        parts.join("; ")
-    }
-}
-
-/// Prints the table. Zones, priorities and notes get a column only if an instance has one.
+/// Prints the table of `shoal services NAME`. Shares are parts of `total_weight`.
+///
+/// People get each instance's verdict instead of its status, because a passing instance that is not returned, or a critical
+/// one that is a healthy standby, would read as a contradiction.
 pub(in crate::cli) fn print_instances(
-    lines: &[InstanceLine<'_>],
+    rows: &[RoutingRow],
+    total_weight: u64,
     output: &mut Output<'_>,
 ) -> Result<(), CliFailure> {
-    let routings = || lines.iter().filter_map(|line| line.routing);
-    let optional = [
-        ("RETURNED", routings().next().is_some()),
-        ("SHARE", lines.iter().filter(|line| line.share.is_some()).count() > 1),
-        ("ZONE", routings().any(|it| it.place().is_some())),
-        ("PRIORITY", routings().any(|it| it.priority > 0)),
-        ("NOTE", lines.iter().any(|line| !line.note().is_empty())),
+    let for_people = output.is_for_people();
+    let note = if for_people { evidence } else { reason_after_status };
+    let columns = [
+        ("NODE", true),
+        ("ID", true),
+        ("ADDRESS", true),
+        ("STATUS", !for_people),
+        ("TAGS", !for_people || rows.iter().any(|row| !row.tags.is_empty())),
+        ("RETURNED", true),
+        ("SHARE", rows.iter().filter(|row| row.routing.returned).count() > 1),
+        ("ZONE", rows.iter().any(|row| row.routing.place().is_some())),
+        ("PRIORITY", rows.iter().any(|row| row.routing.priority > 0)),
+        ("NOTE", rows.iter().any(|row| note(row).is_some())),
     ];
-    let mut header = vec!["NODE", "ID", "ADDRESS", "STATUS", "TAGS"];
-    header.extend(optional.iter().filter(|(_, is_shown)| *is_shown).map(|(name, _)| name));
-    let row = |line: &InstanceLine<'_>| {
-        let of_routing = |cell: fn(&Routing) -> String| line.routing.map(cell).unwrap_or_default();
-        let more = [
-            of_routing(|it| if it.returned { "yes" } else { "no" }.to_owned()),
-            line.share.clone().unwrap_or_default(),
-            of_routing(|it| it.place().unwrap_or_default().to_owned()),
-            of_routing(|it| it.priority.to_string()),
-            line.note(),
+    let cells = |row: &RoutingRow| {
+        let returned = if row.routing.returned { "yes" } else { "no" };
+        let cells = [
+            row.node.clone(),
+            row.id.clone(),
+            Endpoint::join(&row.address, row.port),
+            row.status.to_string(),
+            row.tags.join(","),
+            match label_of(&row.routing) {
+                Some(label) if for_people => format!("{returned}, {label}"),
+                Some(_) | None => returned.to_owned(),
+            },
+            if row.routing.returned { format_share(row.weight.into(), total_weight) } else { String::new() },
+            row.routing.place().unwrap_or_default().to_owned(),
+            row.routing.priority.to_string(),
+            note(row).unwrap_or_default(),
         ];
-        let shown =
-            more.into_iter().zip(optional).filter(|(_, (_, is_shown))| *is_shown).map(|(cell, _)| cell);
-        line.cells.iter().cloned().chain(shown).collect()
+        shown_cells(&columns, cells)
     };
-    output.list(
-        &lines.iter().map(row).collect::<Vec<Vec<String>>>(),
-        &header,
-        Vec::clone,
-        "there are no instances",
-    )
+    output.list(rows, &shown_cells(&columns, columns.map(|(name, _)| name)), cells, "there are no instances")
 }
 
 /// `shoal services NAME --at WHEN`.
@@ -174,7 +129,7 @@ pub(in crate::cli) async fn instances_at(
             && selection.node.as_ref().is_none_or(|node| row.node.eq_ignore_ascii_case(node))
             && selection.tags.iter().all(|tag| has_tag(row, tag))
     };
-    let rows: Vec<&RoutingRow> = all.iter().filter(matches).collect();
+    let mut rows: Vec<RoutingRow> = all.iter().filter(matches).cloned().collect();
     if let Some(gap) = &past.gap {
         output.note(format_args!(
             "this may be inaccurate; since {}, {}",
@@ -190,24 +145,11 @@ pub(in crate::cli) async fn instances_at(
         return Err(CliFailure::no(format!("at {at} this agent knew {what} of {name}{health}")));
     }
     if !output.is_json() {
-        let notes: Vec<Option<String>> = rows
-            .iter()
-            .map(|row| row.reason.as_ref().map(|it| check_output::one_line(it, Some(2 * NOTE_CHARS_MAX))))
-            .collect();
-        let table: RoutingTable = rows.iter().copied().cloned().collect();
-        let lines = rows.iter().zip(&notes).map(|(row, note)| InstanceLine {
-            share: table.share_of(&row.node, &row.id),
-            cells: [
-                row.node.clone(),
-                row.id.clone(),
-                Endpoint::join(&row.address, row.port),
-                row.status.to_string(),
-                row.tags.join(","),
-            ],
-            routing: Some(&row.routing),
-            note: note.as_deref(),
-        });
-        print_instances(&lines.collect::<Vec<_>>(), output)?;
+        for row in &mut rows {
+            row.reason =
+                row.reason.as_ref().map(|text| check_output::one_line(text, Some(2 * NOTE_CHARS_MAX)));
+        }
+        print_instances(&rows, returned_weight(all), output)?;
     }
     output.flush()?;
     let caveat = if selection.tags.is_empty() && !selection.passing {
@@ -215,7 +157,8 @@ pub(in crate::cli) async fn instances_at(
     } else {
         "; RETURNED is for lookups without --tag and --passing"
     };
-    output.note(format_args!("as this agent saw it at {at}{health}{caveat}"));
+    let counts = ReturnedCounts::from_iter(all.iter().map(|row| &row.routing));
+    output.note(format_args!("as this agent saw it at {at}: {counts}{health}{caveat}"));
     Ok(Exit::Done)
 }
 

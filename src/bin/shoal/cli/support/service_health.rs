@@ -6,6 +6,7 @@ use crate::console::output::Output;
 use shoal::client::{Client, Error};
 use shoal::host::os::shell_word;
 use shoal_protocol::model::{CrashReport, HealthReport, ServiceHealth};
+use shoal_types::api::{ReturnedCounts, RoutingRow};
 use shoal_types::short_age;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,15 +47,71 @@ impl FromIterator<HealthReport> for HealthTable {
     }
 }
 
+/// Such as `on a standby for 3m`.
+pub(in crate::cli) fn state_with_age(report: &HealthReport) -> String {
+    let age = short_age(Duration::from_millis(unix_ms().saturating_sub(report.since_unix_ms)));
+    match report.health {
+        ServiceHealth::Healthy => report.health.to_string(),
+        ServiceHealth::Vanished => format!("{} {age} ago", report.health),
+        health => format!("{health} for {age}"),
+    }
+}
+
 /// Such as `on a standby for 3m: no instance with priority 0 is usable`.
 pub(in crate::cli) fn describe(report: &HealthReport) -> String {
-    let HealthReport { health, reason, .. } = report;
-    let age = short_age(Duration::from_millis(unix_ms().saturating_sub(report.since_unix_ms)));
-    match health {
-        ServiceHealth::Healthy if report.single_writer => format!("{health}: {reason}"),
-        ServiceHealth::Healthy => health.to_string(),
-        ServiceHealth::Vanished => format!("{health} {age} ago: {reason}"),
-        _ => format!("{health} for {age}: {reason}"),
+    if report.health == ServiceHealth::Healthy && !report.single_writer {
+        return state_with_age(report);
+    }
+    format!("{}: {}", state_with_age(report), report.reason)
+}
+
+/// A service in the overviews of `shoal services` and `shoal top`.
+#[derive(Debug)]
+pub(in crate::cli) struct ServiceOverview {
+    pub(in crate::cli) name: String,
+    pub(in crate::cli) instances: Vec<RoutingRow>,
+    /// `None` if the service has gone since its instances were fetched.
+    pub(in crate::cli) report: Option<HealthReport>,
+}
+
+impl ServiceOverview {
+    /// The services of `rows`, ordered by name, and the vanished ones if `with_vanished`.
+    pub(in crate::cli) fn group(
+        rows: Vec<RoutingRow>,
+        mut healths: HealthTable,
+        with_vanished: bool,
+    ) -> Vec<Self> {
+        let mut grouped: BTreeMap<String, Vec<RoutingRow>> = BTreeMap::new();
+        for row in rows {
+            grouped.entry(row.service.to_lowercase()).or_default().push(row);
+        }
+        for (key, report) in &healths.0 {
+            if with_vanished && report.health == ServiceHealth::Vanished {
+                grouped.entry(key.clone()).or_default();
+            }
+        }
+        let overview = |(key, instances): (String, Vec<RoutingRow>)| {
+            let report = healths.0.remove(&key);
+            let name =
+                report.as_ref().map_or_else(|| &instances[0].service, |report| &report.service).clone();
+            Self { name, instances, report }
+        };
+        let mut services: Vec<Self> = grouped.into_iter().map(overview).collect();
+        services.sort_by(|one, other| one.name.cmp(&other.name));
+        services
+    }
+
+    /// Such as `2 of 3 returned, 1 on a failed host`, followed by the instances that are missing because they crashed.
+    pub(in crate::cli) fn returned(&self) -> String {
+        let counts = ReturnedCounts::from_iter(self.instances.iter().map(|row| &row.routing));
+        match &self.report {
+            Some(report) if self.instances.is_empty() => report.reason.clone(),
+            Some(report) if !report.crashes.is_empty() => {
+                let crashed = report.crashes.iter().map(|crash| format!("{} on {}", crash.id, crash.node));
+                format!("{counts}; crashed: {}", Vec::from_iter(crashed).join(", "))
+            }
+            Some(_) | None => counts.to_string(),
+        }
     }
 }
 

@@ -3,9 +3,11 @@
 use super::super::checks::title;
 use super::super::support::check_output;
 use super::model::{Model, Tab, TopAction};
+use crate::console::routing::{evidence, is_expected_exclusion, label_of};
 use crate::console::table::on_one_line;
 use shoal::client::{Check, Health};
 use shoal_protocol::model::CheckStatus;
+use shoal_types::api::RoutingRow;
 use shoal_types::short_age;
 use std::time::Duration;
 
@@ -170,36 +172,38 @@ impl Model {
                 lines
             }
             Tab::Services => {
-                let name = &self.services[at].name;
-                let of_service = self.instances.iter().filter(|(_, service)| *service == name);
-                let instances = of_service.flat_map(|((node, id), _)| {
-                    let counts = |check: &&Check| {
-                        check.node == *node && (check.service_id.is_empty() || check.service_id == *id)
-                    };
-                    let checks: Vec<&Check> = self.checks.iter().filter(counts).collect();
-                    let of_checks = Health::of(checks.iter().copied());
-                    let health = self.routing.health_of(node, id, of_checks);
-                    let kept = if health == of_checks { "" } else { ", a last resort" };
-                    let bad = checks.into_iter().filter(|check| check.status != CheckStatus::Passing);
-                    let routing = self
-                        .routing
-                        .get(node, id)
-                        .map(|it| format!("; {}", it.summary()))
-                        .unwrap_or_default();
-                    let head = (
-                        on_one_line(&format!("{id} on {node}: {health}{kept}{routing}")),
-                        Some(status_of(health)),
-                    );
-                    [head]
-                        .into_iter()
-                        .chain(bad.flat_map(|check| self.check_details(check)))
-                        .collect::<Vec<_>>()
-                });
-                [(name.clone(), None)].into_iter().chain(instances).collect()
+                let service = &self.services[at];
+                let mut lines =
+                    vec![(on_one_line(&format!("{}: {}", service.name, service.returned())), None)];
+                lines.extend(service.instances.iter().flat_map(|row| self.instance_details(row)));
+                lines
             }
             Tab::Checks => self.check_details(&self.checks[at]),
             Tab::Events => vec![(self.events[at].text.clone(), self.events[at].status)],
         }
+    }
+
+    fn instance_details(&self, row: &RoutingRow) -> Vec<(String, Option<CheckStatus>)> {
+        let head = on_one_line(&format!("{} on {}: {}", row.id, row.node, row.routing.summary()));
+        if is_expected_exclusion(&row.routing) && !row.routing.problem {
+            // Its checks would make planned work look like a failure.
+            let detail = evidence(row).map(|text| (format!("  {}", on_one_line(&text)), None));
+            return [(head, None)].into_iter().chain(detail).collect();
+        }
+        let mut lines = vec![match label_of(&row.routing) {
+            None => (head, Some(CheckStatus::Passing)),
+            Some(label) if row.routing.returned => (format!("{head}, {label}"), Some(CheckStatus::Warning)),
+            Some(_) if row.status.is_usable() => (head, Some(CheckStatus::Warning)),
+            Some(_) => (head, Some(CheckStatus::Critical)),
+        }];
+        for check in &self.checks {
+            let applies =
+                check.node == row.node && (check.service_id.is_empty() || check.service_id == row.id);
+            if applies && check.status != CheckStatus::Passing {
+                lines.extend(self.check_details(check));
+            }
+        }
+        lines
     }
 
     fn check_details(&self, check: &Check) -> Vec<(String, Option<CheckStatus>)> {
@@ -224,14 +228,6 @@ impl Model {
 fn clean_line(line: &str) -> String {
     let indent = line.len() - line.trim_start_matches(' ').len();
     format!("{}{}", &line[..indent], on_one_line(line))
-}
-
-const fn status_of(health: Health) -> CheckStatus {
-    match health {
-        Health::Passing => CheckStatus::Passing,
-        Health::Warning => CheckStatus::Warning,
-        Health::Critical | Health::Maintenance => CheckStatus::Critical,
-    }
 }
 
 #[cfg(test)]
@@ -276,9 +272,12 @@ mod tests {
         );
         model.press(TopAction::Show(Tab::Services));
         let lines: Vec<String> = model.details().into_iter().map(|(line, _)| line).collect();
-        assert_eq!(lines[..2], ["web", "web on n1: passing; returned (zone a)"]);
+        assert_eq!(
+            lines[..2],
+            ["web: 1 of 3 returned, 1 critical, 1 on a failed host", "web on n1: returned (zone a)"]
+        );
         assert!(
-            lines.iter().any(|line| line == "web on n3: critical; not returned: it is critical (priority 1)"),
+            lines.iter().any(|line| line == "web on n3: not returned: its node has failed (priority 1)"),
             "{lines:?}"
         );
     }

@@ -6,7 +6,8 @@
 
 use super::super::checks::title;
 use super::super::support::check_output;
-use super::model::{Model, Tab};
+use super::super::support::service_health::ServiceOverview;
+use super::model::{Model, Tab, service_status};
 use crate::console::spans::short_millis;
 use crate::console::table::on_one_line;
 use crate::screen::{bold, dim, of_member, of_status, take_bottom, take_top};
@@ -16,7 +17,7 @@ use ratatui::style::{Modifier, Style};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Cell, Paragraph, Row, Table, Wrap};
 use shoal::client::{Check, Member};
-use shoal_protocol::model::{CheckStatus, MemberStatus, ServiceHealth, visible};
+use shoal_protocol::model::{CheckStatus, MemberStatus, visible};
 use shoal_types::short_age;
 use std::time::Duration;
 
@@ -218,29 +219,13 @@ fn table(frame: &mut Frame<'_>, model: &Model, area: Rect) -> usize {
             shown.map(|at| member_row(model, &model.members[at], wide)).collect(),
         ),
         Tab::Services => (
-            vec!["SERVICE", "INSTANCES", "PASSING", "WARNING", "CRITICAL", "RETURNED", "HEALTH"],
-            [Constraint::Fill(1)].into_iter().chain([9, 7, 7, 8, 8, 11].map(Constraint::Length)).collect(),
-            shown
-                .map(|at| {
-                    let service = &model.services[at];
-                    let style = of_status(service.status());
-                    let counts = [service.instances(), service.passing, service.warning, service.critical];
-                    let returned = service.returned.map_or_else(|| "-".to_owned(), |n| n.to_string());
-                    let counts = counts
-                        .iter()
-                        .map(usize::to_string)
-                        .chain([returned])
-                        .map(|n| Cell::new(format!("{n:>7}")));
-                    let health = service.health.map_or("-", ServiceHealth::as_str);
-                    table_row(
-                        [Cell::new(Span::styled(on_one_line(&service.name), style))]
-                            .into_iter()
-                            .chain(counts)
-                            .chain([Cell::new(Span::styled(health, style))]),
-                        wide,
-                    )
-                })
-                .collect(),
+            vec!["SERVICE", "HEALTH", "INSTANCES"],
+            vec![
+                Constraint::Length(name_width(model, area.width)),
+                Constraint::Length(11),
+                Constraint::Fill(1),
+            ],
+            shown.map(|at| service_row(&model.services[at])).collect(),
         ),
         Tab::Checks => (
             vec!["CHECK", "STATUS", "NODE", "SINCE", "SERVICE", "OUTPUT"],
@@ -299,6 +284,22 @@ fn member_row(model: &Model, member: &Member, wide: bool) -> Row<'static> {
         Cell::new(on_one_line(&tags.join(","))),
     ];
     table_row(cells, wide)
+}
+
+/// The width of the longest service name, but no more than a third of the table.
+fn name_width(model: &Model, table_width: u16) -> u16 {
+    let names = model.services.iter().map(|service| service.name.chars().count());
+    let longest = names.fold("SERVICE".len(), usize::max);
+    u16::try_from(longest).unwrap_or(u16::MAX).min(table_width / 3)
+}
+
+fn service_row(service: &ServiceOverview) -> Row<'static> {
+    let style = of_status(service_status(service));
+    Row::new([
+        Span::styled(on_one_line(&service.name), style),
+        Span::styled(service.report.as_ref().map_or("-", |report| report.health.as_str()), style),
+        Span::raw(on_one_line(&service.returned())),
+    ])
 }
 
 fn check_row(model: &Model, check: &Check, wide: bool) -> Row<'static> {

@@ -1,11 +1,11 @@
 //! Polls the agent in a separate task, so that the screen never waits for an answer.
 //!
-//! The stream of changes provides the instances. Everything else is polled: status and members at every
+//! The stream of changes provides the events. Everything else is polled: status and members at every
 //! interval, and the long lists of checks and routing after a change, or when they are old: the stream does not report new
 //! outputs.
 
-use super::super::support::routing_status::RoutingTable;
-use super::super::support::service_health::HealthTable;
+use super::super::support::routing_status::routing_rows;
+use super::super::support::service_health::{HealthTable, ServiceOverview};
 use super::super::support::status_age::{Troubles, unix_ms};
 use serde_json::Value;
 use shoal::client::{Check, Client, Error, Member, Query};
@@ -25,7 +25,7 @@ pub(super) struct Polled {
     pub(super) status: Value,
     pub(super) members: Vec<Member>,
     /// `None` if the list of the last poll is new enough.
-    pub(super) checks: Option<(Vec<Check>, Troubles, RoutingTable, HealthTable)>,
+    pub(super) checks: Option<(Vec<Check>, Troubles, Vec<ServiceOverview>)>,
 }
 
 /// Maximum age of the list of checks.
@@ -39,12 +39,9 @@ pub(super) async fn poll_once(client: &Client, began: Instant, checks: bool) -> 
     let at = began.elapsed();
     let members = client.members().await?;
     let checks = if checks {
-        Some((
-            client.checks().await?,
-            Troubles::fetch(client).await,
-            RoutingTable::fetch(client, None, &Query::default()).await?,
-            HealthTable::fetch(client, None).await?,
-        ))
+        let instances = routing_rows(client, None, &Query::default()).await?;
+        let services = ServiceOverview::group(instances, HealthTable::fetch(client, None).await?, true);
+        Some((client.checks().await?, Troubles::fetch(client).await, services))
     } else {
         None
     };

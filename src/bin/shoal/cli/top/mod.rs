@@ -14,7 +14,6 @@ mod testing;
 
 use super::Exit;
 use super::support::args::{self, Common};
-use super::support::routing_status::routing_rows;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::table::on_one_line;
@@ -23,7 +22,7 @@ use crossterm::event::EventStream;
 use feed::RefreshChecks;
 use futures_util::StreamExt;
 use model::Model;
-use shoal::client::{Client, Query, WatchEvent};
+use shoal::client::{Client, WatchEvent};
 use std::io::{IsTerminal, stdin, stdout};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -87,9 +86,6 @@ pub(super) async fn top(args: Top, output: &mut Output<'_>) -> Result<Exit, CliF
 
 async fn print_once(client: &Client, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let mut model = Model::new();
-    // A stream's snapshot would have every instance's tags and metadata, which the view does not show.
-    let rows = routing_rows(client, None, &Query::default()).await?;
-    model.instances = rows.into_iter().map(|row| ((row.node, row.id), row.service)).collect();
     model.apply_poll(feed::poll_once(client, Instant::now(), true).await?);
     let picture = as_text(80, 24, |frame| {
         draw::draw(frame, &model);

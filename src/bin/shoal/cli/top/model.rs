@@ -1,16 +1,15 @@
 //! The state of the full-screen view, and how keys and answers change it.
 
 use super::super::support::change_text::{describe, describe_rerouted, is_redundant};
-use super::super::support::routing_status::RoutingTable;
-use super::super::support::service_health::HealthTable;
+use super::super::support::service_health::ServiceOverview;
 use super::super::support::status_age::Troubles;
 use super::choice::Choice;
 use super::feed::Polled;
 use crate::console::table::on_one_line;
-use shoal::client::{ChangeKind, Check, Health, Member, Snapshot, WatchEvent};
+use shoal::client::{Check, Member, WatchEvent};
 use shoal_protocol::model::{CheckStatus, MemberStatus, ServiceHealth};
 use shoal_types::api::{StatusReport, read_or_default};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Maximum number of events. The oldest one is dropped.
@@ -97,32 +96,12 @@ pub(super) enum TopAction {
     Back,
 }
 
-/// A service with the number of its instances by health.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct ServiceSummary {
-    pub(super) name: String,
-    pub(super) passing: usize,
-    pub(super) warning: usize,
-    /// Includes instances in maintenance.
-    pub(super) critical: usize,
-    /// The instances that callers on this host get. `None` until the agent has said so.
-    pub(super) returned: Option<usize>,
-    /// `None` until the next poll.
-    pub(super) health: Option<ServiceHealth>,
-}
-
-impl ServiceSummary {
-    pub(super) const fn instances(&self) -> usize {
-        self.passing + self.warning + self.critical
-    }
-
-    /// The status whose colour the service has.
-    pub(super) const fn status(&self) -> CheckStatus {
-        match self.health {
-            None | Some(ServiceHealth::Healthy) => CheckStatus::Passing,
-            Some(health) if health.is_available() => CheckStatus::Warning,
-            Some(_) => CheckStatus::Critical,
-        }
+/// The status whose colour a service has.
+pub(super) fn service_status(service: &ServiceOverview) -> CheckStatus {
+    match service.report.as_ref().map(|report| report.health) {
+        None | Some(ServiceHealth::Healthy) => CheckStatus::Passing,
+        Some(health) if health.is_available() => CheckStatus::Warning,
+        Some(_) => CheckStatus::Critical,
     }
 }
 
@@ -167,13 +146,9 @@ pub(super) struct Model {
     polled_at: Option<Duration>,
     pub(super) rates: Option<TrafficRates>,
     pub(super) members: Vec<Member>,
-    /// The service of each instance, by node and id.
-    pub(super) instances: BTreeMap<(String, String), String>,
-    pub(super) services: Vec<ServiceSummary>,
+    pub(super) services: Vec<ServiceOverview>,
     pub(super) checks: Vec<Check>,
     pub(super) troubles: Option<Troubles>,
-    pub(super) routing: RoutingTable,
-    healths: HealthTable,
     /// Wall clock time of the last answer, in milliseconds since 1970.
     pub(super) unix_ms: Option<u64>,
     pub(super) choice: Choice,
@@ -195,12 +170,9 @@ impl Model {
             polled_at: None,
             rates: None,
             members: Vec::new(),
-            instances: BTreeMap::new(),
             services: Vec::new(),
             checks: Vec::new(),
             troubles: None,
-            routing: RoutingTable::default(),
-            healths: HealthTable::default(),
             unix_ms: None,
             choice: Choice::default(),
             events: VecDeque::new(),
@@ -269,13 +241,11 @@ impl Model {
         self.status = status;
         self.members = members;
         self.unix_ms = unix_ms;
-        if let Some((checks, troubles, routing, healths)) = checks {
-            self.routing = routing;
+        if let Some((checks, troubles, services)) = checks {
+            self.services = services;
             self.checks = checks;
-            self.healths = healths;
             self.troubles = Some(troubles);
         }
-        self.count_services();
         self.sort();
         self.restore_selection(chosen);
     }
@@ -283,22 +253,8 @@ impl Model {
     /// Applies an event from the stream of changes. Returns whether the checks must be polled again.
     pub(super) fn apply_event(&mut self, event: &WatchEvent) -> bool {
         match event {
-            WatchEvent::Snapshot(Snapshot { instances, .. }) => {
-                let place =
-                    |i: &shoal::client::WatchedInstance| ((i.node.clone(), i.id.clone()), i.service.clone());
-                self.instances = instances.iter().map(place).collect();
-                true
-            }
+            WatchEvent::Snapshot(_) => true,
             WatchEvent::Change(change) => {
-                if let Some(instance) = &change.instance {
-                    let key = (instance.node.clone(), instance.id.clone());
-                    match change.kind {
-                        ChangeKind::Removed => drop(self.instances.remove(&key)),
-                        _ => {
-                            self.instances.insert(key, instance.service.clone());
-                        }
-                    }
-                }
                 let event = read_or_default(&change.raw);
                 if !is_redundant(&event) {
                     let (text, status) = describe(&event);
@@ -342,39 +298,6 @@ impl Model {
         }
     }
 
-    fn count_services(&mut self) {
-        let mut of_node: BTreeMap<&str, Health> = BTreeMap::new();
-        let mut of_instance: BTreeMap<(&str, &str), Health> = BTreeMap::new();
-        for check in &self.checks {
-            let health = Health::of([check]);
-            let worst = if check.service_id.is_empty() {
-                of_node.entry(&check.node).or_insert(health)
-            } else {
-                of_instance.entry((&check.node, &check.service_id)).or_insert(health)
-            };
-            *worst = (*worst).max(health);
-        }
-        let mut rows: BTreeMap<&str, ServiceSummary> = BTreeMap::new();
-        for ((node, id), service) in &self.instances {
-            let node_health = of_node.get(node.as_str()).copied().unwrap_or(Health::Passing);
-            let own = of_instance.get(&(node.as_str(), id.as_str())).copied().unwrap_or(Health::Passing);
-            let row = rows.entry(service).or_default();
-            if let Some(routing) = self.routing.get(node, id) {
-                *row.returned.get_or_insert(0) += usize::from(routing.returned);
-            }
-            match self.routing.health_of(node, id, own.max(node_health)) {
-                Health::Passing => row.passing += 1,
-                Health::Warning => row.warning += 1,
-                Health::Critical | Health::Maintenance => row.critical += 1,
-            }
-        }
-        let complete = |(name, row): (&str, ServiceSummary)| {
-            let health = self.healths.get(name).map(|report| report.health);
-            ServiceSummary { name: name.to_owned(), health, ..row }
-        };
-        self.services = rows.into_iter().map(complete).collect();
-    }
-
     fn sort(&mut self) {
         let (order, reversed) = (self.order(), self.reversed);
         let turn = |ordering: std::cmp::Ordering| if reversed { ordering.reverse() } else { ordering };
@@ -393,8 +316,10 @@ impl Model {
             Tab::Services => self.services.sort_by(|a, b| {
                 let by_name = a.name.cmp(&b.name);
                 turn(match order {
-                    RowOrder::Status => severity(b.status()).cmp(&severity(a.status())).then(by_name),
-                    RowOrder::Count => b.instances().cmp(&a.instances()).then(by_name),
+                    RowOrder::Status => {
+                        severity(service_status(b)).cmp(&severity(service_status(a))).then(by_name)
+                    }
+                    RowOrder::Count => b.instances.len().cmp(&a.instances.len()).then(by_name),
                     RowOrder::Name | RowOrder::Rtt | RowOrder::Node | RowOrder::Time => by_name,
                 })
             }),

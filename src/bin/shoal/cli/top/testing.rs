@@ -1,11 +1,13 @@
 //! A model of a busy cluster, for tests.
 
+use super::super::support::service_health::{HealthTable, ServiceOverview};
 use super::super::support::status_age::Troubles;
 use super::feed::Polled;
 use super::model::Model;
 use serde_json::{Value, json};
-use shoal::client::{WatchEvent, WatchedInstance};
-use shoal_types::api::RoutingRow;
+use shoal::client::WatchEvent;
+use shoal_types::api::{Routing, RoutingRow};
+use shoal_types::{Health, InstanceCause};
 use std::time::Duration;
 
 fn status(times: u64) -> Value {
@@ -30,6 +32,23 @@ fn polled(seconds: u64, times: u64) -> Polled {
             "ServiceName": if service_id.is_empty() { "" } else { "web" }, "Output": "because\nof this"});
         serde_json::from_value(check).expect("a check")
     };
+    let instance = |node: &str, status, routing| RoutingRow {
+        node: node.to_owned(),
+        id: "web".to_owned(),
+        service: "web".to_owned(),
+        status,
+        routing,
+        ..RoutingRow::default()
+    };
+    let excluded = |cause| Routing::new(Some(InstanceCause::Critical), Some(cause));
+    let instances = vec![
+        instance("n1", Health::Passing, Routing { zone: Some("a".to_owned()), ..Routing::new(None, None) }),
+        instance("n2", Health::Critical, excluded(InstanceCause::Critical)),
+        instance("n3", Health::Critical, Routing { priority: 1, ..excluded(InstanceCause::HostFailed) }),
+    ];
+    let report = json!({"service": "web", "health": "degraded", "since_unix_ms": 0, "reason": "", "instances": 3,
+        "usable": 1, "single_writer": false, "drained": false});
+    let report = serde_json::from_value(report).expect("a report");
     Polled {
         at: Duration::from_secs(seconds),
         unix_ms: Some(160_000),
@@ -48,18 +67,7 @@ fn polled(seconds: u64, times: u64) -> Polled {
                 check("n3", "serfHealth", "", "critical"),
             ],
             Troubles::of(&[("n2", "service:web", 40_000), ("n3", "serfHealth", 100_000)]),
-            [
-                json!({"node": "n1", "id": "web", "returned": true, "zone": "a"}),
-                json!({"node": "n3", "id": "web", "why": "it is critical", "priority": 1}),
-            ]
-            .into_iter()
-            .map(|row| serde_json::from_value::<RoutingRow>(row).expect("a row"))
-            .collect(),
-            [json!({"service": "web", "health": "degraded", "since_unix_ms": 0, "reason": "", "instances": 3,
-                "usable": 1, "single_writer": false, "drained": false})]
-            .into_iter()
-            .map(|report| serde_json::from_value::<shoal_protocol::model::HealthReport>(report).expect("a report"))
-            .collect(),
+            ServiceOverview::group(instances, HealthTable::from_iter([report]), true),
         )),
     }
 }
@@ -68,17 +76,6 @@ fn polled(seconds: u64, times: u64) -> Polled {
 /// start.
 pub(super) fn busy() -> Model {
     let mut model = Model::new();
-    let instance = |node: &str| WatchedInstance {
-        node: node.to_owned(),
-        id: "web".to_owned(),
-        service: "web".to_owned(),
-        ..WatchedInstance::default()
-    };
-    let snapshot = shoal::client::Snapshot {
-        instances: ["n1", "n2", "n3"].map(instance).to_vec(),
-        ..shoal::client::Snapshot::default()
-    };
-    model.apply_event(&WatchEvent::Snapshot(snapshot));
     model.apply_poll(polled(10, 1));
     model.apply_poll(polled(12, 2));
     model.now = Duration::from_secs(75);

@@ -1,7 +1,7 @@
 //! Many failed members, as one finding for those that need attention and one note for the rest.
 //!
-//! Where hosts come and go, hundreds vanish without leaving. They look like hosts in an outage, except that they did not
-//! live long. The dashboard folds the same members (`ui/store.js`).
+//! Where hosts come and go, hundreds vanish without leaving. The agent marks those members as *gone*, which
+//! tells them from hosts in an outage.
 
 use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count, listed, show_span};
@@ -10,27 +10,13 @@ use shoal_protocol::model::MemberStatus;
 
 /// Up to this many failed members, each gets a finding of its own.
 const SINGLE_MAX: usize = 3;
-/// An agent that ran for less than this was short-lived.
-const SHORT_LIFE_MS: u64 = 24 * 3_600_000;
-/// After this time the failure of a short-lived member needs no attention.
-const ATTENTION_MS: u64 = 5 * 60_000;
 
 /// The failed members that need attention, the last to fail first, and those that are gone.
 fn sorted(facts: &Facts) -> (Vec<&Member>, Vec<&Member>) {
     let mut failed: Vec<&Member> =
         facts.members.iter().filter(|it| it.status == MemberStatus::Failed).collect();
     failed.sort_by_key(|it| std::cmp::Reverse(it.since_unix_ms));
-    let is_fleet = failed.len() > SINGLE_MAX;
-    let is_gone = |member: &&Member| {
-        let times = member.since_unix_ms.zip(facts.started_unix_ms.get(&member.name));
-        is_fleet
-            && !member.flapping
-            && times.is_some_and(|(failed, started)| {
-                failed.saturating_sub(*started) < SHORT_LIFE_MS
-                    && facts.unix_ms.saturating_sub(failed) > ATTENTION_MS
-            })
-    };
-    failed.into_iter().partition(|member| !is_gone(member))
+    failed.into_iter().partition(|member| !member.gone)
 }
 
 /// Whether a finding of this module stands for the failure of `node`.
@@ -93,18 +79,16 @@ mod tests {
     use super::super::testing::{link, member, names};
     use shoal_protocol::model::{LinkFacts, TripFacts};
 
-    const HOUR: u64 = 3_600_000;
-
-    /// The findings about groups of failed members, each with its size, lifetime and time since the failure.
-    fn findings(groups: &[(u8, u64, u64)]) -> Vec<&'static str> {
+    /// The findings about groups of failed members, each with its size and whether the agent counts it as gone.
+    fn findings(groups: &[(u8, bool)]) -> Vec<&'static str> {
         names(
             |facts, report| *report = super::super::judge(facts),
             |facts| {
-                let each = groups.iter().flat_map(|(size, life, ago)| (0..*size).map(move |_| (life, ago)));
-                for (n, (life, ago)) in (10..).zip(each) {
+                let each = groups.iter().flat_map(|(size, gone)| (0..*size).map(|_| *gone));
+                for (n, gone) in (10..).zip(each) {
                     let mut member = member(n, "failed");
-                    member.since_unix_ms = Some(facts.unix_ms - ago);
-                    facts.started_unix_ms.insert(member.name.clone(), facts.unix_ms - ago - life);
+                    member.since_unix_ms = Some(facts.unix_ms - 1_000);
+                    member.gone = gone;
                     facts.members.push(member);
                     let (status, none) = ("failed".to_owned(), TripFacts::default());
                     facts.examination.links.extend((n < 18).then(|| LinkFacts {
@@ -119,15 +103,12 @@ mod tests {
     }
 
     #[test]
-    fn short_lived_members_become_one_note_and_hide_no_other_failure() {
-        assert_eq!(findings(&[(200, HOUR, 1_000)]), ["members_failed"]);
-        assert_eq!(findings(&[(200, HOUR, HOUR)]), ["members_gone"]);
-        assert_eq!(findings(&[(1, HOUR, 1_000), (200, HOUR, HOUR)]), ["member_failed", "members_gone"]);
-        assert_eq!(
-            findings(&[(200, HOUR, HOUR), (1, 100 * HOUR, 9 * HOUR)]),
-            ["member_failed", "members_gone"]
-        );
-        assert_eq!(findings(&[(20, 100 * HOUR, 9 * HOUR)]), ["members_failed"]);
-        assert_eq!(findings(&[(2, HOUR, HOUR)]), ["member_failed"; 2]);
+    fn gone_members_become_one_note_and_hide_no_other_failure() {
+        assert_eq!(findings(&[(200, false)]), ["members_failed"]);
+        assert_eq!(findings(&[(200, true)]), ["members_gone"]);
+        assert_eq!(findings(&[(1, false), (200, true)]), ["member_failed", "members_gone"]);
+        assert_eq!(findings(&[(200, true), (1, false)]), ["member_failed", "members_gone"]);
+        assert_eq!(findings(&[(20, false)]), ["members_failed"]);
+        assert_eq!(findings(&[(2, false)]), ["member_failed"; 2]);
     }
 }

@@ -4,6 +4,8 @@ use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count, listed, show_span};
 use shoal::host::os::shell_word;
 use shoal_protocol::model::{HealthReport, ServiceHealth};
+use shoal_types::InstanceCause;
+use std::collections::BTreeSet;
 
 /// Up to this many services with the same health, each gets a finding of its own.
 const SINGLE_MAX: usize = 3;
@@ -13,6 +15,14 @@ const CRASH_REMEDY: &str = "start the crashed instances again, on any host; `sho
 
 /// The name of the finding, its severity, what it means and what to do.
 type HealthAdvice = (FindingName, Severity, &'static str, &'static str);
+
+/// For a service that is unavailable here by design, such as a sidecar.
+const LOOPBACK_ADVICE: HealthAdvice = (
+    FindingName::ServiceUnavailable,
+    Severity::Note,
+    "its instances have loopback addresses on other hosts, so only callers on those hosts get them",
+    "nothing, unless this host calls the service; then register it with an address that other hosts can reach",
+);
 
 const fn advice(health: ServiceHealth) -> Option<HealthAdvice> {
     Some(match health {
@@ -64,7 +74,10 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     for health in ServiceHealth::ALL.into_iter().rev() {
         let found: Vec<&HealthReport> = facts.services.iter().filter(|it| it.health == health).collect();
-        if let Some(advice) = advice(health) {
+        let Some(advice) = advice(health) else { continue };
+        let (elsewhere, found): (Vec<_>, Vec<_>) =
+            found.into_iter().partition(|service| is_for_other_hosts(facts, service));
+        for (found, advice) in [(found, advice), (elsewhere, LOOPBACK_ADVICE)] {
             let size = if found.len() > SINGLE_MAX { found.len() } else { 1 };
             found.chunks(size).for_each(|services| report.add(finding(facts, services, advice)));
         }
@@ -75,6 +88,14 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         "services",
         format!("{healthy} of {} healthy", count(facts.services.len(), "service")),
     );
+}
+
+/// Whether the service has instances on other hosts' loopback, and all of its other instances are in maintenance.
+fn is_for_other_hosts(facts: &Facts, service: &HealthReport) -> bool {
+    let instances = facts.unavailable.iter().filter(|row| row.service.eq_ignore_ascii_case(&service.service));
+    let mut causes: BTreeSet<_> = instances.map(|row| row.routing.cause).collect();
+    causes.remove(&Some(InstanceCause::Maintenance));
+    causes == BTreeSet::from([Some(InstanceCause::Loopback)])
 }
 
 fn finding(
@@ -137,6 +158,26 @@ mod tests {
             "service_degraded",
         ];
         assert_eq!(names(judge, |facts| facts.services = all.into()), expected);
+    }
+
+    #[test]
+    fn service_on_other_hosts_loopback_is_a_note_unless_an_instance_has_failed() {
+        use InstanceCause::{Critical, Loopback};
+        use shoal_types::api::{Routing, RoutingRow};
+        for (causes, severity) in
+            [([Loopback, Loopback], Severity::Note), ([Loopback, Critical], Severity::Warning)]
+        {
+            let row = |cause| RoutingRow {
+                service: "web".to_owned(),
+                routing: Routing::new(Some(cause), Some(cause)),
+                ..RoutingRow::default()
+            };
+            let findings = found(judge, |facts| {
+                facts.services = vec![service("web", ServiceHealth::Unavailable)];
+                facts.unavailable = causes.map(row).into();
+            });
+            assert_eq!(findings[0].severity, severity);
+        }
     }
 
     #[test]

@@ -77,7 +77,7 @@ pub(super) fn healthy() -> Facts {
         examination,
         members: (1..=3).map(|n| member(n, "alive")).collect(),
         is_about_one_node: false,
-        started_unix_ms: Default::default(),
+        unavailable: Vec::new(),
         keys: Vec::new(),
         key_report: Default::default(),
         links: Vec::new(),

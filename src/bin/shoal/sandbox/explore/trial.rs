@@ -6,6 +6,7 @@ use super::plan::{DELAY_MS, FaultKind, LOSS_PERCENT, PlannedFault, Traffic};
 use super::probe::Prober;
 use super::site::TrialSandbox;
 use super::verdict::{self, FaultOutcome, PROOF, ProbeResult, TrialVerdict, successes_in_a_row};
+use crate::console::routing::reason_after_status;
 use crate::console::table::on_one_line;
 use crate::sandbox::timeline::{TimelineCopy, TimelineEntry};
 use anyhow::{anyhow, bail};
@@ -192,7 +193,7 @@ async fn start<'a>(
     prober.run(began, is_over).await;
     if let Err(error) = result {
         let excluded = catalog.iter().filter(|row| !row.routing.returned).map(|row| {
-            let why = row.reason.as_deref().or(row.routing.why.as_deref()).unwrap_or_default();
+            let why = reason_after_status(row).unwrap_or_default();
             on_one_line(&format!("lookups exclude {} on {} ({}: {why})", row.service, row.node, row.status))
         });
         let error = anyhow!(

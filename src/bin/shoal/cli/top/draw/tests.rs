@@ -37,7 +37,7 @@ fn shows_everything_at_80_by_24() {
     );
     model.press(TopAction::Show(Tab::Services));
     let picture = as_text(&model, 80, 24);
-    assert_eq!(words(&picture[5]), ["web", "3", "1", "0", "2", "1", "degraded"]);
+    assert_eq!(picture[5], "web     degraded    1 of 3 returned, 1 critical, 1 on a failed host");
     model.press(TopAction::Show(Tab::Checks));
     let picture = as_text(&model, 80, 24);
     assert_eq!(words(&picture[5])[..3], ["serfHealth", "critical", "n3"]);

@@ -14,25 +14,12 @@ fn computes_rates_between_answers_but_not_after_a_restart() {
 }
 
 #[test]
-fn instance_has_the_worst_status_of_its_checks_and_its_node() {
+fn change_of_an_instance_asks_the_agent_for_new_verdicts() {
     let mut model = busy();
-    let web = ServiceSummary {
-        name: "web".to_owned(),
-        passing: 1,
-        warning: 0,
-        critical: 2,
-        returned: Some(1),
-        health: Some(ServiceHealth::Degraded),
-    };
-    assert_eq!(model.services, [web]);
-    model.apply_event(&change(json!({"index": 6, "kind": "instance-removed", "node": "n2",
-        "instance": {"node": "n2", "service": {"ID": "web", "Service": "web"}}})));
-    model.apply_event(&change(json!({"index": 7, "kind": "instance-added", "node": "n1",
-        "instance": {"node": "n1", "status": "passing", "service": {"ID": "db", "Service": "db"}}})));
-    model.count_services();
-    let counts: Vec<_> =
-        model.services.iter().map(|row| (row.name.as_str(), row.passing, row.critical)).collect();
-    assert_eq!(counts, [("db", 1, 0), ("web", 1, 1)]);
+    assert!(model.apply_event(&change(json!({"index": 6, "kind": "instance-removed", "node": "n2",
+        "instance": {"node": "n2", "service": {"ID": "web", "Service": "web"}}}))));
+    assert!(model.apply_event(&change(json!({"index": 7, "kind": "instance-added", "node": "n1",
+        "instance": {"node": "n1", "status": "passing", "service": {"ID": "db", "Service": "db"}}}))));
     assert_eq!(model.events[0].text, "instance-added db on n1 passing");
 }
 
