@@ -73,7 +73,7 @@ fn crash_is_visible_on_every_host_until_it_is_dismissed_on_any() {
     }
     poll(PATIENCE, || shoal(&observer, "history cart").contains("crashed").then_some(()))
         .expect("is recorded");
-    poll(PATIENCE, || places[0].path("data/crashes").exists().then_some(())).expect("is saved");
+    poll(PATIENCE, || places[0].path("data/losses").exists().then_some(())).expect("is saved");
     let gossip = observer.gossip();
     observer.kill();
     let observer = places[0].start_at("observer", &gossip, &[]);

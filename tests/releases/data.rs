@@ -1,6 +1,6 @@
 //! Data directories that released agents left when they were killed, opened by this version.
 
-use crate::samples::{FILES, OUTAGE, Opened, Sample, outage_samples, samples};
+use crate::samples::{FILES, OUTAGE, Opened, REPLACED_FILES, Sample, outage_samples, samples};
 use crate::support::{PATIENCE, poll};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -278,7 +278,8 @@ fn guard_knows_every_file_of_a_data_directory() {
 fn recorded_release_has_a_sample_of_every_file() {
     let Some(release) = crate::listing::recorded() else { return };
     let has = |file: &str| release.join(file).exists() || release.join(OUTAGE).join(file).exists();
-    let missing: Vec<&&str> = FILES.iter().filter(|file| !has(file)).collect();
+    let missing: Vec<&&str> =
+        FILES.iter().filter(|file| !has(file) && !REPLACED_FILES.contains(file)).collect();
     assert!(
         missing.is_empty(),
         "{} lacks {missing:?}: make recording/record.py produce them",

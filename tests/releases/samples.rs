@@ -39,7 +39,10 @@ pub(crate) const FILES: &[&str] = &[
     "ignores-eof",
     "listeners",
     "crashes",
+    "losses",
 ];
+/// Those of [`FILES`] that an agent reads, but no longer writes.
+pub(crate) const REPLACED_FILES: &[&str] = &["vanished", "lost-primaries", "outages", "crashes"];
 
 /// The subdirectory of a release with its [`outage_samples`].
 pub(crate) const OUTAGE: &str = "outage";

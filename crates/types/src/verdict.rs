@@ -7,11 +7,10 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// Whether lookups may return an instance.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Usability {
     /// They return it unless they prefer another instance.
-    #[default]
     Usable,
     /// They return it only while no other instance passes.
     LastResort,

@@ -150,3 +150,36 @@ fn read_earlier_files(dir: &Path, cluster: &str) -> Vec<SavedLosses> {
     }
     all
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::persist::format;
+
+    const ROW: &str = r#"{"service":"web","vanished":["Web",5,"n2 left"],"primary":[4,10],"began_with_drain":true,"needed":3,"stops":[["n3",1]],"unnamed":[2,1],"crashes":[{"node":"N2","id":"b","cause":"failed","since_unix_ms":3,"state":"open","recent_ms":[1,2,3]},{"node":"n1","id":"a","cause":"failed","since_unix_ms":4,"state":"retired","recent_ms":[]}]}"#;
+
+    #[test]
+    fn row_is_saved_as_it_was_read_and_may_have_further_fields() {
+        let later = ROW.replacen('{', r#"{"later":1,"#, 1);
+        assert_eq!(LossLedger::from_rows(vec![later, "damaged".to_owned()]).to_rows(), [ROW]);
+    }
+
+    #[tokio::test]
+    async fn files_from_a_rollback_are_added_and_removed_once_they_are_saved() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, old) = (dir.path().join("losses"), dir.path().join("vanished"));
+        std::fs::write(&path, format::encode(&("dc1", vec![ROW])).unwrap()).unwrap();
+        std::fs::write(&old, format::encode(&("dc1", vec![("DB", 7_u64, "n4 left")])).unwrap()).unwrap();
+
+        let file = open_losses(dir.path(), "dc1", &Handle::current());
+
+        assert!(file.content().vanished().map(|(_, service)| &*service.name).eq(["DB", "Web"]));
+        let removed = async {
+            while old.exists() {
+                tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(std::time::Duration::from_secs(20), removed).await.unwrap();
+        assert_eq!(LossLedger::from_rows(read(&path, "dc1")), file.content());
+    }
+}

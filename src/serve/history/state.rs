@@ -31,7 +31,7 @@ pub(crate) struct InstanceState {
     pub(super) weight: u16,
     /// The cause of its verdict, which versions before 0.8.0 did not record. See [`Self::payload`].
     #[serde(skip)]
-    cause: Option<InstanceCause>,
+    pub(super) cause: Option<InstanceCause>,
 }
 
 impl From<&RoutedInstance> for InstanceState {

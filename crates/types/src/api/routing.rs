@@ -15,7 +15,8 @@ pub struct Routing {
     pub left_out: Option<InstanceCause>,
     /// The `cause` of an instance that is not returned, as a sentence.
     pub why: Option<String>,
-    pub verdict: Usability,
+    /// `None` from an agent before 0.8.0.
+    pub verdict: Option<Usability>,
     /// The one reason why it is not returned, or else what is wrong with it.
     pub cause: Option<InstanceCause>,
     /// The `cause` in a few words, followed by any problem that it hides.
@@ -141,7 +142,7 @@ impl Routing {
             returned: left_out.is_none(),
             left_out,
             why: left_out.and(cause).map(|cause| cause.explanation().to_owned()),
-            verdict: cause.map_or(Usability::Usable, InstanceCause::usability),
+            verdict: Some(cause.map_or(Usability::Usable, InstanceCause::usability)),
             cause,
             label,
             problem: [cause, own].into_iter().flatten().any(InstanceCause::is_problem),

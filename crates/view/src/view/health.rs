@@ -248,7 +248,7 @@ impl View {
             return Some(report);
         }
         let reason = "this agent returns no standby without its cluster's catalog".to_owned();
-        Some(HealthReport { health: ServiceHealth::Unavailable, usable: 0, reason, ..report })
+        Some(HealthReport { health: ServiceHealth::Unavailable, usable: 0, returned: 0, reason, ..report })
     }
 
     /// Whether lookups fail although the service has usable instances.

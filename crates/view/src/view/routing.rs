@@ -3,7 +3,7 @@
 //! This is the [lookup](super::lookup) of `shoal resolve` and of DNS, with the instances that it drops.
 
 use super::table::{Check, Folded, Instance, Node};
-use super::{FoundInstance, KeptLookup, LookupRequest, LookupResult, Touched, View};
+use super::{FoundInstance, KeptLookup, LookupRequest, Touched, View};
 use crate::model::{Health, InstanceCause, ReturnedCounts, Routing};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,17 +94,24 @@ impl View {
 
     /// Like [`Self::routing`], for a lookup with conditions.
     pub fn routing_for(&self, request: &LookupRequest) -> Vec<RoutedInstance> {
-        let LookupResult { service, instances, .. } = self.lookup(request);
-        let mut routed: Vec<_> = instances.iter().map(|found| RoutedInstance::of(found, self)).collect();
-        if self.withholds_standbys(service) {
-            for withheld in routed.iter_mut().filter(|routed| routed.is_returned()) {
-                (withheld.exclusion, withheld.cause) =
-                    (Some(InstanceCause::NoCatalog), Some(InstanceCause::NoCatalog));
-            }
-        }
+        let found = self.lookup(request).instances;
+        let mut routed: Vec<_> = found.iter().map(|found| RoutedInstance::of(found, self)).collect();
         // The lookup has moved those on flapping nodes to the end.
         if routed.last().is_some_and(|it| it.node.flapping) {
             routed.sort_by(|a, b| a.place().cmp(&b.place()));
+        }
+        routed
+    }
+
+    /// Like [`Self::routing_for`], but an agent that waits for its catalog returns no standby. That ends without a change of the
+    /// service, so the history and the streams cannot use this.
+    pub fn routing_for_callers(&self, request: &LookupRequest) -> Vec<RoutedInstance> {
+        let mut routed = self.routing_for(request);
+        if request.services().any(|service| self.withholds_standbys(service)) {
+            for withheld in routed.iter_mut().filter(|routed| routed.is_returned()) {
+                withheld.exclusion = Some(InstanceCause::NoCatalog);
+                withheld.cause = withheld.exclusion;
+            }
         }
         routed
     }

@@ -23,7 +23,7 @@ const fn has_cause(routed: &RoutedInstance) -> bool {
 fn row(routed: &RoutedInstance) -> RoutingRow {
     let mut row = RoutingRow::from(InstanceState::from(routed));
     row.routing.port_check = port_finding(&routed.node, &routed.instance);
-    row.last_resort = routed.health.is_usable() && row.routing.verdict == Usability::LastResort;
+    row.last_resort = routed.health.is_usable() && row.routing.verdict == Some(Usability::LastResort);
     row
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn list(call: &Call) -> HandlerResult {
     let look_up = |service: &Folded| {
         let mut request = LookupRequest::new(service, Some(view.scope_for(None)));
         (request.tags, request.only_passing) = (tags.clone(), call.query.has("passing"));
-        view.routing_for(&request)
+        view.routing_for_callers(&request)
     };
     let routed = services.iter().flat_map(look_up).filter(is_listed);
     json(&routed.map(|it| row(&it)).collect::<Vec<_>>(), call.pretty())

@@ -231,7 +231,7 @@ fn what_changed_while_the_agent_was_down_follows_its_start() {
             "fails became critical disk full",
             "new registered at 10.0.0.1:80, passing ",
             "goes deregistered ",
-            " is degraded 2 passing, 1 critical"
+            " is degraded 2 of 3 returned, 1 critical"
         ]
     );
 }

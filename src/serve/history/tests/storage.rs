@@ -238,7 +238,9 @@ fn reads_format_1() {
     let mut want = (without_version(&bench), query::states_at(&bench.segments, "web", at));
     want.0.retain(|it| it.name != EventName::ServiceHealth);
     want.0.iter_mut().filter(|it| it.name == EventName::ServiceAvailable).for_each(|it| it.status.clear());
-    want.1.as_mut().expect("is covered").0.health = None;
+    let (past, _) = want.1.as_mut().expect("is covered");
+    past.health = None;
+    past.states.iter_mut().for_each(|state| state.cause = None);
     fs::copy(&stored, &bench.files()[0]).expect("exists");
     SegmentStore::open(Arc::clone(&bench.segments), 1_000_000);
 

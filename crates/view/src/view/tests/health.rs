@@ -370,10 +370,30 @@ fn hosts_that_came_and_went_stop_degrading_their_service() {
     assert_eq!(report(&mut world, "web").unwrap(), "degraded: 1 of 5 returned, 4 on a failed host");
     let earlier = world.publish();
 
+    world.builder.set_clock(4 * MINUTE_MS);
+    world.builder.expire_held(0);
+    assert!(world.publish().nodes().all(|node| !node.is_gone), "they still need attention");
     world.builder.set_clock(6 * MINUTE_MS);
     world.builder.expire_held(0);
     assert_eq!(report(&mut world, "web").unwrap(), "healthy: 1 of 5 returned, 4 on a host that is gone");
     assert!(world.publish().rerouted_since(&earlier).contains("web"), "the history notices it");
+}
+
+#[test]
+fn few_hosts_and_long_lived_ones_never_count_as_gone() {
+    for (failed, life_ms, gone) in [(3, 0, 0), (4, 0, 4), (4, 25 * 60 * MINUTE_MS, 0)] {
+        let hosts = ["n1", "s1", "s2", "s3", "s4"];
+        let mut world = World::with_nodes(&hosts);
+        world.builder.set_clock(life_ms);
+        hosts[1..=failed]
+            .iter()
+            .for_each(|host| world.builder.set_member(member(host, MemberStatus::Failed)));
+
+        world.builder.set_clock(life_ms + 6 * MINUTE_MS);
+        world.builder.expire_held(0);
+
+        assert_eq!(world.publish().nodes().filter(|node| node.is_gone).count(), gone);
+    }
 }
 
 #[test]
@@ -498,7 +518,13 @@ fn waiting_agent_reports_a_standby_only_if_it_returns_it() {
         world.builder.set_catalog_state(state, Vec::new());
         let view = world.publish();
         let is_returned = view.can_answer_lookup(&LookupRequest::new("db", None));
-        assert_eq!(view.health_for_callers("db").unwrap().health.is_available(), is_returned, "{state:?}");
+        let report = view.health_for_callers("db").unwrap();
+        assert_eq!(
+            (report.health.is_available(), report.returned == 1),
+            (is_returned, is_returned),
+            "{state:?}"
+        );
+        assert_eq!(view.routing_for_callers(&LookupRequest::new("db", None))[0].is_returned(), is_returned);
     }
 }
 
