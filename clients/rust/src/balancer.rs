@@ -1,7 +1,7 @@
 //! A list of instances that follows a service, for programs that choose one for each request.
 
 use super::choices::ChoiceGroups;
-use super::{Client, Endpoint, Error};
+use super::{Client, Endpoint, Error, RankedInstance};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -133,6 +133,19 @@ impl Balancer {
             avoided: AvoidedEndpoints::default(),
             failed: AvoidedEndpoints::default(),
         }
+    }
+
+    /// A list that never changes, for a caller that follows the service itself.
+    #[doc(hidden)]
+    pub fn fixed(service: &str, instances: &[RankedInstance]) -> Self {
+        Self::new(service, watch::channel(ChoiceGroups::new(instances)).1)
+    }
+
+    /// The next version of a [`fixed`](Self::fixed) list. Both remember the same failures.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_instances(&self, instances: &[RankedInstance]) -> Self {
+        Self { groups: watch::channel(ChoiceGroups::new(instances)).1, ..self.clone() }
     }
 
     /// The instances that [`Client::resolve`] would return.

@@ -18,6 +18,8 @@ use std::time::Duration;
 
 /// Maximum time for an answer. The agent answers from memory, so this only ends a call that hangs.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a blocking query waits for a change.
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(CALL_TIMEOUT.as_secs() / 2);
 /// Maximum time for slow calls: joining waits for other hosts, and leaving waits until they are informed.
 const SLOW_CALL_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -343,20 +345,33 @@ impl Client {
         query: &Query,
         port: Option<&str>,
     ) -> Result<Vec<RankedInstance>, Error> {
-        Ok(self.ranked_after(0, name, query, &port_parameter(port)).await?.0)
+        Ok(self.ranked_after((0, Duration::ZERO), name, query, &port_parameter(port)).await?.0)
     }
 
-    /// Waits while the index of the answer is `known`, but not for ever. Returns the answer with its index. `more` are
+    /// What [`Balancer::call`](super::Balancer::call) chooses from, with its index. Waits for at most `wait` while that is `known`.
+    #[doc(hidden)]
+    pub async fn ranked_for_calls(
+        &self,
+        (known, wait): (u64, Duration),
+        name: &str,
+        query: &Query,
+        port: Option<&str>,
+    ) -> Result<(Vec<RankedInstance>, u64), Error> {
+        self.ranked_after((known, wait), name, query, &format!("&prefer=passing{}", port_parameter(port)))
+            .await
+    }
+
+    /// Waits for at most `wait` while the index of the answer is `known`. Returns the answer with its index. `more` are
     /// further parameters.
     pub(super) async fn ranked_after(
         &self,
-        known: u64,
+        (known, wait): (u64, Duration),
         name: &str,
         query: &Query,
         more: &str,
     ) -> Result<(Vec<RankedInstance>, u64), Error> {
         let mut path = ranked_path(name, query) + more;
-        path.extend((known != 0).then(|| format!("&index={known}&wait={}s", CALL_TIMEOUT.as_secs() / 2)));
+        path.extend((known != 0).then(|| format!("&index={known}&wait={}s", wait.as_secs())));
         let (mut found, index): (Vec<RankedInstance>, _) = self.get_with_index(&path).await?;
         found.retain(|it| {
             query.node.as_ref().is_none_or(|node| it.instance.node.name.eq_ignore_ascii_case(node))

@@ -1,4 +1,5 @@
 use super::address::authority;
+use super::calls::WAIT_MAX;
 use super::choices::{ChoiceGroups, RankGroup};
 use super::{Client, Error, Health, Instance, InstanceCause, Query, Usability, random};
 use std::collections::BTreeMap;
@@ -142,13 +143,13 @@ impl Client {
     /// Waits while the index of the service's ranks is `known`, but not for ever. Returns the groups with their index.
     #[doc(hidden)]
     pub async fn endpoints_after(&self, known: u64, name: &str) -> Result<(Vec<Vec<Endpoint>>, u64), Error> {
-        let (found, index) = self.ranked_after(known, name, &Query::default(), "").await?;
+        let (found, index) = self.ranked_after((known, WAIT_MAX), name, &Query::default(), "").await?;
         Ok((Endpoint::groups(&found), index))
     }
 
     pub(super) async fn groups_after(&self, known: u64, name: &str) -> Result<(ChoiceGroups, u64), Error> {
         let query = Query { near: Some("_agent".to_owned()), ..Query::default() };
-        let (found, index) = self.ranked_after(known, name, &query, "&prefer=passing").await?;
+        let (found, index) = self.ranked_for_calls((known, WAIT_MAX), name, &query, None).await?;
         Ok((ChoiceGroups::new(&found), index))
     }
 

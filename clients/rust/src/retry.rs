@@ -98,20 +98,19 @@ impl Balancer {
     {
         let (mut tried, mut failure) = (Vec::new(), None);
         while let Some(endpoint) = self.choose_for_call(&tried, options.uses_standby) {
-            // One call tries a failed instance, and keeps the others away. A request that began before the failure of
-            // another does not prove a recovery.
-            let is_trial = self.failed.renew(&endpoint, AVOID_FOR.max(options.timeout));
+            // A request that began before the failure of another does not prove a recovery.
+            let is_trial = self.begin_try(&endpoint, options.timeout);
             let (result, trace) = RequestTrace::record(request(endpoint.clone(), options.timeout)).await;
             let error = match result {
                 Ok(response) => {
                     if is_trial {
-                        self.failed.remove(&endpoint);
+                        self.note_recovery(&endpoint);
                     }
                     return Ok(response);
                 }
                 Err(error) => error,
             };
-            self.failed.insert(&endpoint, AVOID_FOR);
+            self.note_failure(&endpoint);
             let evidence = ErrorEvidence::of(error.as_ref());
             let may_repeat =
                 options.is_idempotent || trace.was_not_sent(evidence, &endpoint, options.timeout).await;
@@ -128,8 +127,27 @@ impl Balancer {
         })
     }
 
+    /// Returns whether the instance has failed lately. One call then tries it, and keeps the others away.
+    #[doc(hidden)]
+    pub fn begin_try(&self, endpoint: &Endpoint, timeout: Duration) -> bool {
+        self.failed.renew(endpoint, AVOID_FOR.max(timeout))
+    }
+
+    /// Makes calls avoid the instance.
+    #[doc(hidden)]
+    pub fn note_failure(&self, endpoint: &Endpoint) {
+        self.failed.insert(endpoint, AVOID_FOR);
+    }
+
+    /// Undoes [`Self::note_failure`].
+    #[doc(hidden)]
+    pub fn note_recovery(&self, endpoint: &Endpoint) {
+        self.failed.remove(endpoint);
+    }
+
     /// Prefers instances that this call has not tried, then those that are not avoided, and then the better group.
-    fn choose_for_call(&self, tried: &[Endpoint], uses_standby: bool) -> Option<Endpoint> {
+    #[doc(hidden)]
+    pub fn choose_for_call(&self, tried: &[Endpoint], uses_standby: bool) -> Option<Endpoint> {
         let doubt = |endpoint: &Endpoint| {
             let is_same =
                 |other: &&Endpoint| other.address == endpoint.address && other.port == endpoint.port;
@@ -144,7 +162,6 @@ impl Balancer {
 mod tests {
     use super::*;
     use crate::RankedInstance;
-    use crate::choices::ChoiceGroups;
     use proptest::prelude::*;
     use serde_json::json;
     use std::future::ready;
@@ -168,7 +185,7 @@ mod tests {
             serde_json::from_value(entry).unwrap()
         };
         let found: Vec<_> = ranks.iter().enumerate().map(instance).collect();
-        Balancer::new("db", tokio::sync::watch::channel(ChoiceGroups::new(&found)).1)
+        Balancer::fixed("db", &found)
     }
 
     /// Returns whether the call has succeeded, and the ports that it has tried.
