@@ -56,7 +56,7 @@ pub(crate) fn enable_port_reports(socket: &impl AsFd, is_ipv6: bool, dual: bool)
 }
 
 /// Makes a socket delay the last ACK of its handshake by about 200 ms (`TCP_QUICKACK`, tcp(7)).
-pub(crate) fn delay_last_ack(socket: &impl AsFd) -> io::Result<()> {
+pub fn delay_last_ack(socket: &impl AsFd) -> io::Result<()> {
     socket2::SockRef::from(socket).set_tcp_quickack(false)
 }
 
@@ -233,8 +233,34 @@ fn holds_any(processes: impl FnOnce() -> Vec<Pid>, inodes: &[u64]) -> bool {
 /// Describes the process that uses a UDP port.
 pub fn udp_port_holder(port: u16) -> String {
     let sockets = udp_sockets(|socket| socket.address.port() == port);
-    let links: Vec<String> = sockets.iter().map(|socket| format!("socket:[{}]", socket.inode)).collect();
+    describe_holder(sockets.iter().map(|socket| socket.inode))
+}
+
+/// Describes the process that listens at a TCP port.
+pub fn tcp_port_holder(port: u16) -> String {
+    let listeners = TcpListeners::current().into_iter().filter(|socket| socket.address.port() == port);
+    describe_holder(listeners.map(|socket| socket.inode))
+}
+
+fn describe_holder(inodes: impl Iterator<Item = u64>) -> String {
+    let links: Vec<String> = inodes.map(|inode| format!("socket:[{inode}]")).collect();
     owner_of(&links).map_or_else(|| "an unidentified process".to_owned(), describe_process)
+}
+
+/// Sets the name that `ps`, `ss` and the agent's record of callers show. Call this on the main thread.
+pub fn set_program_name(name: &std::ffi::CStr) {
+    nix::sys::prctl::set_name(name).ok();
+}
+
+/// Makes an idle connection probe its peer after `idle`, and then every second while there is no answer. With the longest
+/// `TCP_USER_TIMEOUT`, 24 days, the kernel no longer gives up after a number of probes.
+pub fn probe_without_giving_up(socket: &impl AsFd, idle: std::time::Duration) -> io::Result<()> {
+    use std::time::Duration;
+    let socket = socket2::SockRef::from(socket);
+    socket.set_tcp_user_timeout(Some(Duration::from_millis(i32::MAX.cast_unsigned().into())))?;
+    socket.set_tcp_keepalive(
+        &socket2::TcpKeepalive::new().with_time(idle).with_interval(Duration::from_secs(1)),
+    )
 }
 
 /// Finds a process that has one of the sockets open.

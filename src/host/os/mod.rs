@@ -8,8 +8,8 @@ pub(crate) mod batch;
 pub mod connect;
 pub mod listeners;
 mod shell;
-pub(crate) mod shortage;
-pub(crate) mod sock_diag;
+pub mod shortage;
+pub mod sock_diag;
 
 pub use shell::shell_word;
 

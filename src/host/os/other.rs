@@ -24,7 +24,7 @@ pub(crate) fn enable_port_reports<S>(_socket: &S, _is_ipv6: bool, _dual: bool) -
 }
 
 /// Does nothing: the server sees every connection.
-pub(crate) fn delay_last_ack<S>(_socket: &S) -> io::Result<()> {
+pub fn delay_last_ack<S>(_socket: &S) -> io::Result<()> {
     Ok(())
 }
 
@@ -109,6 +109,19 @@ pub const fn holds_below(_root: Pid, _inodes: &[u64]) -> bool {
 /// Says how to find the process that uses a UDP port.
 pub fn udp_port_holder(port: u16) -> String {
     format!("another process (see `lsof -nP -iUDP:{port}`)")
+}
+
+/// Says how to find the process that listens at a TCP port.
+pub fn tcp_port_holder(port: u16) -> String {
+    format!("another process (see `lsof -nP -iTCP:{port} -sTCP:LISTEN`)")
+}
+
+/// The name of a process cannot change.
+pub const fn set_program_name(_name: &std::ffi::CStr) {}
+
+/// Unanswered probes would end the connection, so there are none.
+pub fn probe_without_giving_up<S>(_socket: &S, _idle: std::time::Duration) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// Names a process by its number.

@@ -11,12 +11,12 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 
 /// For a call that opens a descriptor, binds to any free port, or starts a process.
-pub(crate) fn is_shortage(error: &io::Error) -> bool {
+pub fn is_shortage(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(EMFILE | EAGAIN | EADDRINUSE))
 }
 
 /// For a connection to `peer`.
-pub(crate) fn prevented_connection(error: &io::Error, peer: SocketAddr) -> bool {
+pub fn prevented_connection(error: &io::Error, peer: SocketAddr) -> bool {
     if error.raw_os_error() != Some(EADDRNOTAVAIL) {
         return is_shortage(error);
     }

@@ -1,4 +1,5 @@
-//! Asks the kernel about this host's other sockets, with sock_diag(7): which user owns one, and which ones listen.
+//! Asks the kernel about this host's sockets, with sock_diag(7): which user owns one, which ones listen, and what a peer has
+//! acknowledged.
 //!
 //! A query needs no privileges, and reads only one of the kernel's hash tables. The files in `/proc/net` have the same data, but
 //! reading them walks every socket of the host.
@@ -7,6 +8,7 @@ use super::listeners::ListeningSocket;
 use socket2::Socket;
 use std::io::{self, Read as _};
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 const NETLINK_SOCK_DIAG: i32 = 4;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -27,18 +29,41 @@ const STATE_AT: usize = HEADER_BYTES + 1;
 const PORT_AT: usize = HEADER_BYTES + 4;
 const ADDRESS_AT: usize = HEADER_BYTES + 8;
 const QUEUE_AT: usize = HEADER_BYTES + 56;
+const SEND_QUEUE_AT: usize = HEADER_BYTES + 60;
 const UID_AT: usize = HEADER_BYTES + 64;
 const INODE_AT: usize = HEADER_BYTES + 68;
 const ATTRIBUTES_AT: usize = HEADER_BYTES + 72;
+const INET_DIAG_INFO: u16 = 2;
 const INET_DIAG_SKV6ONLY: u16 = 11;
+/// Where the fields of `struct tcp_info` are.
+const RETRANSMITS_AT: usize = 2;
+const PROBES_AT: usize = 3;
+const UNACKED_AT: usize = 24;
+const LAST_ACK_AT: usize = 56;
+const RTT_AT: usize = 68;
+/// Enough for one socket with its `struct tcp_info`.
+const RESPONSE_BYTES: usize = 1_024;
+
+/// What the peer of a TCP connection has not acknowledged.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct TcpProgress {
+    /// The bytes that were written and are not acknowledged, whether or not they were sent. A FIN counts as one.
+    pub queued: u32,
+    /// How often data, a keepalive probe or a window probe was sent since the last acknowledgement of one.
+    pub unanswered: u32,
+    /// The time since anything was acknowledged.
+    pub since_ack: Duration,
+    /// The smoothed round-trip time.
+    pub rtt: Duration,
+}
 
 /// Finds the sockets in the network namespace of the thread that has opened it.
 #[derive(Debug)]
-pub(crate) struct SocketDiag(Socket);
+pub struct SocketDiag(Socket);
 
 impl SocketDiag {
     /// Fails on systems other than Linux, and where a sandbox forbids netlink.
-    pub(crate) fn open() -> io::Result<Self> {
+    pub fn open() -> io::Result<Self> {
         const AF_NETLINK: i32 = 16;
         if !cfg!(target_os = "linux") {
             return Err(io::Error::new(
@@ -66,8 +91,50 @@ impl SocketDiag {
         Ok(found.filter(|(state, _)| *state == TCP_ESTABLISHED).map(|(_, uid)| uid))
     }
 
+    /// For the connection from `own` to `other`. `None` if it is closed. `TCP_INFO` has the same data, but needs `unsafe`.
+    pub fn progress(&self, own: SocketAddr, other: SocketAddr) -> io::Result<Option<TcpProgress>> {
+        let mut response = [0; RESPONSE_BYTES];
+        let wanted = 1 << (INET_DIAG_INFO - 1);
+        let Some(message) = self.query(nix::libc::IPPROTO_TCP, wanted, (own, other), &mut response)? else {
+            return Ok(None);
+        };
+        // The kernel falls back on a listener if no connection matches.
+        let Some(info) = attribute(message, INET_DIAG_INFO)?.filter(|_| message[STATE_AT] != TCP_LISTEN)
+        else {
+            return Ok(None);
+        };
+        let number = |bytes, at| field(bytes, at).map(u32::from_ne_bytes);
+        let ([retransmits], [probes]) = (field(info, RETRANSMITS_AT)?, field(info, PROBES_AT)?);
+        Ok(Some(TcpProgress {
+            queued: number(message, SEND_QUEUE_AT)?,
+            unanswered: u32::from(number(info, UNACKED_AT)? > 0) + u32::from(retransmits) + u32::from(probes),
+            since_ack: Duration::from_millis(number(info, LAST_ACK_AT)?.into()),
+            rtt: Duration::from_micros(number(info, RTT_AT)?.into()),
+        }))
+    }
+
     /// Returns the socket's state and owner.
     fn find(&self, protocol: i32, source: SocketAddr, target: SocketAddr) -> io::Result<Option<(u8, u32)>> {
+        let mut response = [0; RESPONSE_BYTES];
+        let Some(message) = self.query(protocol, 0, (source, target), &mut response)? else {
+            return Ok(None);
+        };
+        let [state] = field(message, STATE_AT)?;
+        Ok(Some((state, u32::from_ne_bytes(field(message, UID_AT)?))))
+    }
+
+    /// Returns the message about one socket. `extensions` has a bit for each wanted attribute.
+    fn query<'a>(
+        &self,
+        protocol: i32,
+        extensions: u8,
+        (source, target): (SocketAddr, SocketAddr),
+        response: &'a mut [u8; RESPONSE_BYTES],
+    ) -> io::Result<Option<&'a [u8]>> {
+        let interface = match target {
+            SocketAddr::V4(_) => 0,
+            SocketAddr::V6(target) => target.scope_id(),
+        };
         let (family, source_ip, target_ip) = match (source.ip().to_canonical(), target.ip().to_canonical()) {
             (IpAddr::V4(source), IpAddr::V4(target)) => {
                 let padded = |octets: [u8; 4]| [&octets[..], &[0; 12]].concat();
@@ -78,25 +145,24 @@ impl SocketDiag {
             }
             (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => return Ok(None),
         };
-        // `struct inet_diag_req_v2`: family, protocol, no extensions, all states, the ends, any interface, and no cookie.
+        // `struct inet_diag_req_v2`: family, protocol, extensions, all states, the ends, the interface, and no cookie.
         let query: [&[u8]; 8] = [
-            &[family as u8, protocol as u8, 0, 0],
+            &[family as u8, protocol as u8, extensions, 0],
             &[0xff; 4],
             &source.port().to_be_bytes(),
             &target.port().to_be_bytes(),
             &source_ip,
             &target_ip,
-            &[0; 4],
+            &interface.to_ne_bytes(),
             &[0xff; 8],
         ];
         self.send(SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, &query.concat())?;
-        let mut response = [0; 512];
-        let length = (&self.0).read(&mut response)?;
+        let length = (&self.0).read(response)?;
         // Any other type of message is an error, which normally says that there is no such socket.
         if response[4..6] != SOCK_DIAG_BY_FAMILY.to_ne_bytes() {
             return Ok(None);
         }
-        Ok(Some((response[STATE_AT], u32::from_ne_bytes(field(&response[..length], UID_AT)?))))
+        Ok(Some(&response[..length]))
     }
 
     /// Fails if the kernel lacks the module `tcp_diag`.
@@ -160,20 +226,21 @@ pub(super) fn parse_listener(message: &[u8]) -> io::Result<ListeningSocket> {
         address: SocketAddr::new(ip, u16::from_be_bytes(field(message, PORT_AT)?)),
         waiting: u32::from_ne_bytes(field(message, QUEUE_AT)?).into(),
         inode: u32::from_ne_bytes(field(message, INODE_AT)?).into(),
-        is_v6_only: is_v6_only(message)?,
+        is_v6_only: attribute(message, INET_DIAG_SKV6ONLY)?.is_some_and(|value| value.starts_with(&[1])),
     })
 }
 
-fn is_v6_only(message: &[u8]) -> io::Result<bool> {
+/// The rest of the message from the value of an attribute on.
+fn attribute(message: &[u8], kind: u16) -> io::Result<Option<&[u8]>> {
     let (mut at, end) = (ATTRIBUTES_AT, u32::from_ne_bytes(field(message, 0)?) as usize);
     // Each attribute has its length, its type and its value.
     while at < end {
-        if u16::from_ne_bytes(field(message, at + 2)?) == INET_DIAG_SKV6ONLY {
-            return Ok(field(message, at + 4)? == [1]);
+        if u16::from_ne_bytes(field(message, at + 2)?) == kind {
+            return Ok(message.get(at + 4..));
         }
         at += usize::from(u16::from_ne_bytes(field(message, at)?)).max(4).next_multiple_of(4);
     }
-    Ok(false)
+    Ok(None)
 }
 
 #[cfg(all(test, target_os = "linux"))]
@@ -203,6 +270,21 @@ mod tests {
             let listed = SocketDiag::open().unwrap().udp_sockets().unwrap();
             assert!(listed.iter().any(|found| found.address == socket.local_addr().unwrap()), "{socket:?}");
         }
+    }
+
+    #[test]
+    fn progress_counts_the_bytes_that_a_peer_does_not_take() {
+        let (diag, listener) = (SocketDiag::open().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (own, other) = (stream.local_addr().unwrap(), stream.peer_addr().unwrap());
+        let idle = diag.progress(own, other).unwrap().unwrap();
+        assert_eq!((idle.queued, idle.unanswered), (0, 0));
+
+        stream.set_nonblocking(true).unwrap();
+        while io::Write::write(&mut &stream, &[0; 65_536]).is_ok() {}
+
+        assert!(diag.progress(own, other).unwrap().unwrap().queued > 0);
+        assert_eq!(diag.progress(other, SocketAddr::from(([127, 0, 0, 1], 9))).unwrap(), None);
     }
 
     #[test]
