@@ -23,6 +23,7 @@ mod live_views;
 mod manual_pages;
 mod other_directories;
 mod pods;
+mod proxy;
 #[cfg(target_os = "linux")]
 mod sandbox;
 mod simulate;

@@ -26,7 +26,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("guests", &[]),
     ("registrar", &["console"]),
     ("doctor", &["console"]),
-    ("cli", &["console", "registrar", "consul_config", "doctor", "screen"]),
+    ("proxy", &["console"]),
+    ("cli", &["console", "proxy", "registrar", "consul_config", "doctor", "screen"]),
     ("sandbox", &["console", "guests"]),
     ("demo", &["guests", "screen"]),
 ];

@@ -8,6 +8,7 @@ mod consul_config;
 mod demo;
 mod doctor;
 mod guests;
+mod proxy;
 mod registrar;
 #[cfg(target_os = "linux")]
 mod sandbox;

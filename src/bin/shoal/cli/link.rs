@@ -27,6 +27,14 @@ impl ClusterFlag {
         self.cluster.as_deref() == Some(ANY)
     }
 
+    /// The client for the named cluster, for a command that can start before its agent.
+    pub(super) fn select(&self, client: Client) -> Client {
+        match &self.cluster {
+            Some(name) => client.in_cluster(name),
+            None => client,
+        }
+    }
+
     /// For a command that keeps running: a client that lets the agent choose the cluster for each lookup, if the flag is
     /// `any`.
     pub(super) fn failing_over(

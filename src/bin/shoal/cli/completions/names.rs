@@ -39,6 +39,7 @@ impl NameKind {
 const ARGUMENTS: &[(&str, NameKind)] = &[
     ("services", NameKind::Services),
     ("resolve", NameKind::Services),
+    ("proxy", NameKind::Services),
     ("checks", NameKind::Services),
     ("watch", NameKind::Services),
     ("dismiss", NameKind::Services),

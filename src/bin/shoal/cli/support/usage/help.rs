@@ -36,7 +36,11 @@ const TASKS: &[(&str, &[&str], &[&str])] = &[
         ],
         &["shoal register web 8080 --check-tcp 127.0.0.1:8080", "shoal run web --port 8080 -- ./serve"],
     ),
-    ("Find services", &["resolve", "services", "watch", "render", "xds"], &["shoal resolve web"]),
+    (
+        "Find services",
+        &["resolve", "proxy", "services", "watch", "render", "xds"],
+        &["shoal resolve web", "shoal proxy cache --listen 16379"],
+    ),
     (
         "Inspect the cluster",
         &[

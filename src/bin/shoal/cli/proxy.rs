@@ -1,0 +1,128 @@
+//! `shoal proxy`: forwards a local TCP port to a service. [`crate::proxy`] does the work.
+
+use super::Exit;
+use super::link::ClusterFlag;
+use super::support::args::{Common, duration_or_zero};
+use super::support::service_name;
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+use crate::proxy::{ProxiedService, ProxyListener, ServiceFollower, listen_address};
+use shoal::client::{Client, Error, LookupPurpose, RankedInstance};
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+const PATIENCE_MAX: Duration = Duration::from_hours(24);
+
+/// Flags of `shoal proxy`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Each new connection goes to an instance that lookups return. An open connection is reset if its\n\
+    host is dead or hangs and another instance accepts connections, or if the single writer changes, so\n\
+    that the program reconnects; see docs/proxy.md.\n\
+    After SIGTERM, open connections get 5s to end. Ctrl-C resets them at once.\n\
+    JSON fields: service, listen.\n\
+    Exit status 1: the port cannot be used, or the agent refuses the lookup."
+)]
+pub(crate) struct ProxyFlags {
+    /// Name of the service
+    name: String,
+
+    /// Port to listen at on 127.0.0.1, or an IP address with a port
+    #[arg(long, value_name = "[ADDRESS:]PORT", value_parser = listen_address)]
+    listen: SocketAddr,
+
+    /// Only instances with this tag; repeat to require several tags
+    #[arg(long = "tag", value_name = "TAG")]
+    tags: Vec<String>,
+
+    /// Forward to this named port, for instances with several ports [default: the instance's default port]
+    #[arg(long, value_name = "NAME", value_parser = port_name)]
+    port: Option<String>,
+
+    /// Wait this much longer before resetting a connection to a host that is silent or hangs, for long transactions
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = patience)]
+    patience: Duration,
+
+    #[command(flatten)]
+    elsewhere: ClusterFlag,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+fn port_name(text: &str) -> Result<String, &'static str> {
+    if text.parse::<u16>().is_ok() {
+        return Err("expected the name of one of the instances' ports; the proxy's own port is --listen");
+    }
+    Ok(text.to_owned())
+}
+
+fn patience(text: &str) -> Result<Duration, &'static str> {
+    let patience = duration_or_zero(text)?;
+    if patience > PATIENCE_MAX { Err("expected at most 24h") } else { Ok(patience) }
+}
+
+pub(super) async fn proxy(args: ProxyFlags, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
+    shoal::host::os::set_program_name(c"shoal-proxy");
+    let service = ProxiedService { name: args.name, tags: args.tags, port: args.port };
+    let client = args.elsewhere.select(args.common.reader(output)?);
+    let mut follower =
+        ServiceFollower::new(client.with_purpose(LookupPurpose::Call), service.clone(), args.listen.port());
+    let name = &service.name;
+    match follower.start().await {
+        Some(Ok(())) => {
+            if let Some(obstacle) = follower.obstacle() {
+                return Err(CliFailure::no(obstacle));
+            }
+            if let Some(doubt) = doubt_about(&service, follower.instances(), &client).await {
+                output.note(doubt);
+            }
+        }
+        Some(Err(error)) if is_lasting(&error) => return Err(error.into()),
+        Some(Err(error)) => {
+            output.note(format_args!("waiting for the agent, so {name} has no instance yet: {error}"))
+        }
+        None => output.note(format_args!("waiting for the agent to respond, so {name} has no instance yet")),
+    }
+    let listener = ProxyListener::bind(args.listen).map_err(CliFailure::no)?;
+    let address = listener.address;
+    let on_start = || {
+        // A proxy whose output nobody reads still forwards.
+        if output.is_json() {
+            output.json_line(&serde_json::json!({ "service": name, "listen": address }).to_string()).ok();
+        }
+        output.done(format_args!("forwarding {address} to {name}")).and_then(|()| output.flush()).ok();
+        sd_notify::notify(&[sd_notify::NotifyState::Ready]).ok();
+    };
+    let stopped = crate::proxy::run(listener, follower, args.patience, on_start).await;
+    stopped.map_err(|error| CliFailure::no(format!("cannot forward {address}: {error}")))?;
+    Ok(Exit::Done)
+}
+
+/// Whether waiting would not help.
+fn is_lasting(error: &Error) -> bool {
+    match error {
+        Error::NoAgent { source, .. } => source.kind() == ErrorKind::PermissionDenied,
+        Error::Api { status, .. } => (400..429).contains(status),
+        Error::Untrusted { .. } | Error::Invalid { .. } | Error::Protocol { .. } => true,
+        _ => false,
+    }
+}
+
+/// Names what may be a typo. The proxy starts anyway, because such instances may still appear.
+async fn doubt_about(service: &ProxiedService, all: &[RankedInstance], client: &Client) -> Option<String> {
+    let (name, services) = (&service.name, || all.iter().map(|ranked| &ranked.instance.service));
+    if all.is_empty() {
+        return service_name::unknown(client, name).await.ok();
+    }
+    let is_unused =
+        |tag: &&String| !services().flat_map(|known| &known.tags).any(|own| own.eq_ignore_ascii_case(tag));
+    if let Some(tag) = service.tags.iter().find(is_unused) {
+        return Some(format!("no instance of {name} has the tag {tag:?} yet"));
+    }
+    let port = service.port.as_ref()?;
+    let has_port =
+        services().flat_map(|known| &known.ports).any(|named| named.name.eq_ignore_ascii_case(port));
+    (!has_port).then(|| format!("no instance of {name} has a port named {port:?} yet"))
+}

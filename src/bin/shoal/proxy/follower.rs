@@ -1,0 +1,199 @@
+//! Follows the service at the agent, with blocking queries.
+
+use super::forwarder::{ForwarderInput, ForwarderInputs};
+use super::listener::is_of_this_host;
+use super::log::ProxyLog;
+use super::routes::{ServiceRoutes, WriterRole};
+use shoal::client::{Client, Error, Query, RankedInstance};
+use shoal_protocol::model::is_loopback;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const WAIT_MAX: Duration = Duration::from_secs(15);
+/// Only a response shows that the agent still runs, and a single writer needs that.
+const WRITER_WAIT_MAX: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Changes within this time share one request.
+const COALESCE: Duration = Duration::from_millis(5);
+/// After a change, the pause grows with the list, so that a deployment cannot take a core.
+const PAUSE_PER_INSTANCE: Duration = Duration::from_micros(50);
+/// The proxy starts without an agent that takes longer to respond.
+const FIRST_RESPONSE_WITHIN: Duration = Duration::from_secs(2);
+
+/// What the proxy forwards to.
+#[derive(Debug, Clone)]
+pub(crate) struct ProxiedService {
+    pub(crate) name: String,
+    pub(crate) tags: Vec<String>,
+    /// The name of a port, instead of the default one.
+    pub(crate) port: Option<String>,
+}
+
+pub(crate) struct ServiceFollower {
+    client: Client,
+    service: ProxiedService,
+    /// The proxy's own.
+    listen_port: u16,
+    /// The agent's node. It is asked again after each failure.
+    own_node: Option<String>,
+    /// 0 unless the last request has succeeded.
+    index: u64,
+    routes: ServiceRoutes,
+    /// The instances with and without the wanted tags, each with the wanted port.
+    instances: Vec<RankedInstance>,
+    /// Why the proxy forwards nothing although the agent responds.
+    obstacle: Option<String>,
+}
+
+impl ServiceFollower {
+    pub(crate) fn new(client: Client, service: ProxiedService, listen_port: u16) -> Self {
+        let routes = ServiceRoutes::empty(&service.name);
+        Self {
+            client,
+            service,
+            listen_port,
+            own_node: None,
+            index: 0,
+            routes,
+            instances: Vec::new(),
+            obstacle: None,
+        }
+    }
+
+    /// Makes the first lookup. `None` if the agent does not respond.
+    pub(crate) async fn start(&mut self) -> Option<Result<(), Error>> {
+        let updated = tokio::time::timeout(FIRST_RESPONSE_WITHIN, self.update()).await.ok()?;
+        Some(updated.map(drop))
+    }
+
+    pub(crate) fn instances(&self) -> &[RankedInstance] {
+        &self.instances
+    }
+
+    pub(crate) fn obstacle(&self) -> Option<&str> {
+        self.obstacle.as_deref()
+    }
+
+    pub(super) fn routes(&self) -> ServiceRoutes {
+        self.routes.clone()
+    }
+
+    pub(super) async fn follow(mut self, forwarder: &ForwarderInputs, log: ProxyLog) {
+        let name = self.service.name.clone();
+        // The command has said so if the first lookup failed. A restart of the agent is not worth a line.
+        let (mut is_reported, mut failing_since) = (self.index == 0, None);
+        loop {
+            let obstacle = self.obstacle.clone();
+            match self.update().await {
+                Ok(has_changed) => {
+                    forwarder
+                        .send(ForwarderInput::AgentResponded(has_changed.then(|| Box::new(self.routes()))));
+                    failing_since = None;
+                    if std::mem::take(&mut is_reported) {
+                        log.line(format!(
+                            "the agent responds, and knows {} instances of {name}",
+                            self.instances.len()
+                        ));
+                    }
+                    if self.obstacle != obstacle {
+                        log.line(
+                            self.obstacle.clone().unwrap_or_else(|| format!("forwarding to {name} again")),
+                        );
+                    }
+                    if has_changed {
+                        sleep(COALESCE + PAUSE_PER_INSTANCE * self.instances.len() as u32).await;
+                    }
+                }
+                Err(error) => {
+                    (self.index, self.own_node) = (0, None);
+                    forwarder.send(ForwarderInput::AgentFailed);
+                    if !is_reported
+                        && failing_since.get_or_insert_with(Instant::now).elapsed() > FIRST_RESPONSE_WITHIN
+                    {
+                        is_reported = true;
+                        let effect = if self.routes.writer == WriterRole::NotApplicable {
+                            "new connections go to the last known instances"
+                        } else {
+                            "new connections are reset, because the writer may change"
+                        };
+                        log.line(format!("cannot follow {name}, so {effect}: {error}"));
+                    }
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Waits for a change, but not for long. Returns whether there was one.
+    async fn update(&mut self) -> Result<bool, Error> {
+        if self.own_node.is_none() {
+            self.own_node = self.own_node().await;
+        }
+        let wait = if self.routes.writer == WriterRole::NotApplicable { WAIT_MAX } else { WRITER_WAIT_MAX };
+        let (selected, index) = self.ask((self.index, wait), &self.service.tags).await?;
+        if index == self.index {
+            return Ok(false);
+        }
+        let all =
+            if self.service.tags.is_empty() { selected.clone() } else { self.ask((0, wait), &[]).await?.0 };
+        self.obstacle = self.find_obstacle(&all);
+        let routes = self.routes.next(&selected, &all);
+        self.routes = if self.obstacle.is_some() { routes.closed() } else { routes };
+        (self.index, self.instances) = (index, all);
+        Ok(true)
+    }
+
+    /// A caller may have the right to look a service up, but not to see the agent's status.
+    async fn own_node(&self) -> Option<String> {
+        match self.client.status().await {
+            Ok(status) => status.node,
+            Err(Error::Api { .. }) => Some(String::new()),
+            Err(_) => None,
+        }
+    }
+
+    async fn ask(
+        &self,
+        after: (u64, Duration),
+        tags: &[String],
+    ) -> Result<(Vec<RankedInstance>, u64), Error> {
+        let (query, port) = (Query { tags: tags.to_vec(), ..Query::default() }, self.service.port.as_deref());
+        let (mut found, index) =
+            self.client.ranked_for_calls(after, &self.service.name, &query, port).await?;
+        for service in found.iter_mut().map(|ranked| &mut ranked.instance.service) {
+            let named = service
+                .ports
+                .iter()
+                .find(|named| port.is_some_and(|port| named.name.eq_ignore_ascii_case(port)));
+            service.port = named.map_or(service.port, |named| named.port);
+        }
+        Ok((found, index))
+    }
+
+    fn find_obstacle(&self, all: &[RankedInstance]) -> Option<String> {
+        let (name, port) = (&self.service.name, self.listen_port);
+        if all.iter().any(|ranked| ranked.verdict.is_none()) {
+            return Some(format!(
+                "cannot forward to {name}, because the agent is older than this command ({}): restart the agent",
+                shoal::VERSION
+            ));
+        }
+        let shares_port = |ranked: &&RankedInstance| {
+            let (instance, own_node) = (&ranked.instance, self.own_node.as_deref().unwrap_or_default());
+            let mut ports =
+                instance.service.ports.iter().map(|named| named.port).chain([instance.service.port]);
+            port != 0
+                && ports.any(|other| other == port)
+                && (own_node.is_empty() || instance.node.name == own_node)
+                && instance
+                    .address()
+                    .parse()
+                    .map_or_else(|_| is_loopback(instance.address()), is_of_this_host)
+        };
+        let id = &all.iter().find(shares_port)?.instance.service.id;
+        Some(format!(
+            "cannot forward port {port} to {name}, because the instance {id:?} on this host has that port, and its health check \
+             could reach another instance through the proxy: choose another port with --listen"
+        ))
+    }
+}

@@ -1,0 +1,180 @@
+//! Moves the bytes of one connection in both directions, and passes on how each side ends.
+//!
+//! All connections share one buffer. A direction keeps only what its reader did not take, and reads nothing more until that is
+//! written. So an idle connection needs no buffer at all.
+//!
+//! A FIN is passed on as a FIN, and anything else as a reset. Both sockets have a linger time of zero until both sides have ended
+//! cleanly. Dropping a link therefore resets them and discards their queues, and so does the death of the process.
+
+use mio::event::Event;
+use mio::net::TcpStream;
+use socket2::{SockRef, Socket};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::net::Shutdown;
+use std::time::Duration;
+
+/// The reads of one direction before other connections get their turn.
+const READS_PER_TURN: usize = 4;
+
+/// Sets the options of both sockets of a link.
+pub(super) fn prepare(socket: &Socket) -> io::Result<()> {
+    // The programs at both ends have already decided what to send together.
+    socket.set_tcp_nodelay(true)?;
+    socket.set_linger(Some(Duration::ZERO))
+}
+
+/// One of a link's two sockets.
+#[derive(Debug)]
+pub(super) struct LinkEnd {
+    pub(super) stream: TcpStream,
+    /// What is still to be written to it, and how much of that has been.
+    backlog: (Box<[u8]>, usize),
+    is_readable: bool,
+    /// Something other than plain data has arrived, so a short read does not show that nothing is left.
+    needs_full_read: bool,
+    /// Its FIN has arrived before any error, so what it has sent is complete.
+    is_complete: bool,
+    /// All that it has sent is read.
+    is_exhausted: bool,
+    /// It has got a FIN from the proxy.
+    is_shut: bool,
+    pub(super) is_broken: bool,
+    /// Bytes were written to it, and none were read since.
+    pub(super) is_awaited: bool,
+}
+
+impl LinkEnd {
+    pub(super) fn new(stream: TcpStream) -> Self {
+        Self {
+            stream,
+            backlog: Default::default(),
+            is_readable: false,
+            needs_full_read: false,
+            is_complete: false,
+            is_exhausted: false,
+            is_shut: false,
+            is_broken: false,
+            is_awaited: false,
+        }
+    }
+
+    pub(super) fn note_event(&mut self, event: &Event) {
+        self.is_broken |= event.is_error();
+        self.is_complete |= event.is_read_closed() && !self.is_broken;
+        self.needs_full_read |= event.is_read_closed() || event.is_error() || event.is_priority();
+        self.is_readable |= event.is_readable() || self.needs_full_read;
+    }
+
+    pub(super) const fn has_sent_fin(&self) -> bool {
+        self.is_complete
+    }
+
+    /// Returns how many bytes the socket took.
+    fn write(&mut self, bytes: &[u8]) -> usize {
+        match self.stream.write(bytes) {
+            Ok(count) => {
+                self.is_awaited = true;
+                count
+            }
+            Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
+            Err(_) => {
+                // The write has taken the error, so a read would now end like a FIN.
+                (self.is_broken, self.is_readable, self.needs_full_read) = (true, true, true);
+                0
+            }
+        }
+    }
+
+    /// Returns whether the backlog is empty now.
+    fn flush(&mut self) -> bool {
+        let (bytes, mut written) = std::mem::take(&mut self.backlog);
+        if written < bytes.len() {
+            written += self.write(&bytes[written..]);
+        }
+        if written < bytes.len() {
+            self.backlog = (bytes, written);
+        }
+        self.backlog.0.is_empty()
+    }
+}
+
+/// What a link needs next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LinkState {
+    /// An event of one of its sockets.
+    Waiting,
+    /// Another turn.
+    Busy,
+    /// The server has reset the connection. The caller is reset too once it has what came before, such as an error message.
+    Draining,
+    /// It can be dropped.
+    Ended,
+}
+
+#[derive(Debug)]
+pub(super) struct ByteLink {
+    pub(super) caller: LinkEnd,
+    pub(super) server: LinkEnd,
+}
+
+impl ByteLink {
+    /// Moves what can be moved without waiting.
+    pub(super) fn pump(&mut self, buffer: &mut [u8]) -> LinkState {
+        let Self { caller, server } = self;
+        let has_more = pump(caller, server, buffer) | pump(server, caller, buffer);
+        if caller.is_broken {
+            // What the server has not got by now must not arrive later.
+            return LinkState::Ended;
+        }
+        if !server.is_broken && caller.is_exhausted && server.is_exhausted {
+            for end in [caller, server] {
+                SockRef::from(&end.stream).set_linger(None).ok();
+            }
+            return LinkState::Ended;
+        }
+        pass_fin(caller, server);
+        pass_fin(server, caller);
+        match () {
+            () if has_more => LinkState::Busy,
+            () if server.is_broken => LinkState::Draining,
+            () => LinkState::Waiting,
+        }
+    }
+
+    /// The bytes for the caller that are not in its socket yet. `None` if there are none, and no more will come.
+    pub(super) fn backlog_for_caller(&self) -> Option<usize> {
+        let (bytes, written) = &self.caller.backlog;
+        (!self.server.is_exhausted).then_some(bytes.len() - written)
+    }
+}
+
+/// Returns whether there may be more to move at once.
+fn pump(from: &mut LinkEnd, to: &mut LinkEnd, buffer: &mut [u8]) -> bool {
+    for _ in 0..READS_PER_TURN {
+        if to.is_broken || !to.flush() || !from.is_readable || from.is_exhausted {
+            return false;
+        }
+        match from.stream.read(buffer) {
+            Ok(0) => (from.is_exhausted, from.is_complete) = (true, from.is_complete || !from.is_broken),
+            Ok(count) => {
+                (from.is_readable, from.is_awaited) = (count == buffer.len() || from.needs_full_read, false);
+                let written = to.write(&buffer[..count]);
+                if written < count {
+                    to.backlog = (buffer[written..count].into(), 0);
+                    return false;
+                }
+            }
+            Err(error) if error.kind() == ErrorKind::WouldBlock => from.is_readable = false,
+            Err(_) => (from.is_exhausted, from.is_broken) = (true, true),
+        }
+    }
+    true
+}
+
+fn pass_fin(from: &LinkEnd, to: &mut LinkEnd) {
+    if from.is_exhausted && from.is_complete && !to.is_shut {
+        // A socket that is broken says so in an event.
+        to.stream.shutdown(Shutdown::Write).ok();
+        (to.is_shut, to.is_awaited) = (true, true);
+    }
+}

@@ -1,0 +1,74 @@
+//! Forwards a local TCP port to one service, and resets the connections that can no longer work.
+//!
+//! A program keeps its connection to a dead host for 15 minutes, whatever lookups say. The proxy sits in that connection, so it can
+//! make the program reconnect, as the server's crash would. It resets only on two pieces of evidence: the agent's verdict, and what
+//! the connection itself shows ([`rules`]).
+//!
+//! | thread | does | in |
+//! |---|---|---|
+//! | the forwarder | everything about connections; it never waits | [`forwarder`], [`dial`], [`session`], [`link`], [`peers`] |
+//! | the caller's | everything that can wait: the agent, name servers, tests of replacements | [`follower`], [`errands`] |
+//! | the log | standard error, which can block | [`log`] |
+
+mod dial;
+mod errands;
+mod follower;
+mod forwarder;
+mod link;
+mod listener;
+mod log;
+mod peers;
+mod routes;
+mod rules;
+mod session;
+mod silence;
+
+pub(crate) use follower::{ProxiedService, ServiceFollower};
+pub(crate) use listener::{ProxyListener, listen_address};
+
+use crate::console::signals::signals_of;
+use forwarder::{Forwarder, ForwarderInput};
+use log::ProxyLog;
+use nix::sys::signal::Signal;
+use std::io;
+use std::time::Duration;
+
+/// How long open connections may go on after SIGTERM.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Forwards until a signal ends the proxy. `patience` lengthens the waits for a peer that is silent or hangs. `on_start` is called
+/// once signals are handled.
+pub(crate) async fn run(
+    listener: ProxyListener,
+    follower: ServiceFollower,
+    patience: Duration,
+    on_start: impl FnOnce(),
+) -> io::Result<()> {
+    let mut signals = signals_of(&[Signal::SIGINT, Signal::SIGTERM])?;
+    let (log, log_thread) = ProxyLog::start()?;
+    let (errands, requests) = tokio::sync::mpsc::unbounded_channel();
+    let (forwarder, inputs) = Forwarder::new(listener, follower.routes(), patience, errands, log.clone())?;
+    let (ended, result) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new()
+        .name("shoal-forward".to_owned())
+        .spawn(move || ended.send(forwarder.run()))?;
+    on_start();
+    let stop = async {
+        // An operator at a terminal does not want to wait, nor does one who repeats the signal.
+        let mut wait = STOP_WAIT_MAX;
+        while let Some(signal) = signals.recv().await {
+            inputs.send(ForwarderInput::Stop(if signal == Signal::SIGTERM { wait } else { Duration::ZERO }));
+            wait = Duration::ZERO;
+        }
+    };
+    let assist = async {
+        tokio::join!(stop, follower.follow(&inputs, log), errands::run(requests, &inputs));
+        std::future::pending().await
+    };
+    let result = tokio::select! {
+        result = result => result.unwrap_or_else(|_| Err(io::Error::other("the forwarding thread has failed"))),
+        never = assist => never,
+    };
+    log_thread.finish().await;
+    result
+}

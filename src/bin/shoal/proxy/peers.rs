@@ -1,0 +1,132 @@
+//! The instances that have open connections, and the search for their replacements.
+
+use super::routes::{PeerAddress, ServiceRoutes};
+use super::rules::{PeerVerdict, ResetCause};
+use shoal::client::Endpoint;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// For how long a replacement counts after it has accepted a connection.
+const ACCEPTED_FOR: Duration = Duration::from_secs(1);
+const RETEST_AFTER: Duration = Duration::from_millis(500);
+/// If no instance accepted, this host may have been cut off. Its probes then need this long to show that the peer is back too.
+const SETTLE_FOR: Duration = Duration::from_millis(1_250);
+/// Further resets within this time, for the same cause, belong to the same failover.
+const FAILOVER_LASTS: Duration = Duration::from_secs(30);
+
+/// Its connections share it.
+#[derive(Debug)]
+pub(super) struct ProxyPeer {
+    pub(super) address: PeerAddress,
+    pub(super) endpoint: Endpoint,
+    pub(super) verdict: Cell<PeerVerdict>,
+    search: RefCell<ReplacementSearch>,
+    last_reset: Cell<Option<(ResetCause, Instant)>>,
+}
+
+#[derive(Debug, Default)]
+struct ReplacementSearch {
+    is_running: bool,
+    /// The last result and its time.
+    last: Option<(SearchResult, Instant)>,
+}
+
+#[derive(Debug)]
+enum SearchResult {
+    Refused,
+    /// One has accepted, but the test before had failed.
+    Settling,
+    Accepted(PeerAddress),
+}
+
+/// Whether a peer has a replacement.
+pub(super) enum ReplacementState {
+    Found(PeerAddress),
+    NeedsTest,
+    NotYet,
+}
+
+impl ProxyPeer {
+    pub(super) fn replacement(&self, now: Instant) -> ReplacementState {
+        let search = self.search.borrow();
+        match &search.last {
+            Some((SearchResult::Accepted(found), at)) if now < *at + ACCEPTED_FOR => {
+                ReplacementState::Found(found.clone())
+            }
+            Some((SearchResult::Refused, at)) if now < *at + RETEST_AFTER => ReplacementState::NotYet,
+            Some((SearchResult::Settling, at)) if now < *at + SETTLE_FOR => ReplacementState::NotYet,
+            _ if search.is_running => ReplacementState::NotYet,
+            _ => ReplacementState::NeedsTest,
+        }
+    }
+
+    pub(super) fn begin_test(&self) {
+        self.search.borrow_mut().is_running = true;
+    }
+
+    pub(super) fn end_test(&self, accepted: Option<PeerAddress>, now: Instant) {
+        let mut search = self.search.borrow_mut();
+        let result = match (accepted, &search.last) {
+            (None, _) => SearchResult::Refused,
+            (Some(_), Some((SearchResult::Refused, at))) if now < *at + FAILOVER_LASTS => {
+                SearchResult::Settling
+            }
+            (Some(found), _) => SearchResult::Accepted(found),
+        };
+        *search = ReplacementSearch { is_running: false, last: Some((result, now)) };
+    }
+
+    /// Returns whether this is the first reset of a failover.
+    pub(super) fn note_reset(&self, cause: ResetCause, now: Instant) -> bool {
+        let last = self.last_reset.replace(Some((cause, now)));
+        last.is_none_or(|(earlier, at)| {
+            now >= at + FAILOVER_LASTS || earlier.needs_replacement() != cause.needs_replacement()
+        })
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ProxyPeers(BTreeMap<PeerAddress, Rc<ProxyPeer>>);
+
+impl ProxyPeers {
+    pub(super) fn get(&self, address: &PeerAddress) -> Option<&Rc<ProxyPeer>> {
+        self.0.get(address)
+    }
+
+    /// For a new connection.
+    pub(super) fn share(
+        &mut self,
+        endpoint: Endpoint,
+        routes: &ServiceRoutes,
+        now: Instant,
+    ) -> Rc<ProxyPeer> {
+        let peer = self.0.entry(PeerAddress::of(&endpoint)).or_insert_with_key(|address| {
+            let mut verdict = PeerVerdict::new();
+            verdict.update(address, routes, now);
+            let (search, last_reset) = Default::default();
+            Rc::new(ProxyPeer {
+                address: address.clone(),
+                endpoint,
+                verdict: Cell::new(verdict),
+                search,
+                last_reset,
+            })
+        });
+        Rc::clone(peer)
+    }
+
+    pub(super) fn edit_verdicts(&self, edit: impl Fn(&PeerAddress, &mut PeerVerdict)) {
+        for peer in self.0.values() {
+            let mut verdict = peer.verdict.get();
+            edit(&peer.address, &mut verdict);
+            peer.verdict.set(verdict);
+        }
+    }
+
+    pub(super) fn forget_unused(&mut self) {
+        self.0.retain(|_, peer| Rc::strong_count(peer) > 1);
+    }
+}

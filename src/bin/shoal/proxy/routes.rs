@@ -1,0 +1,134 @@
+//! What the agent says about the service, reduced to what the proxy decides by.
+
+use shoal::client::{Balancer, Endpoint, RankedInstance};
+use shoal_types::{InstanceCause, Usability};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// Instances with the same address and port are one peer.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct PeerAddress {
+    host: String,
+    port: u16,
+}
+
+impl PeerAddress {
+    pub(super) fn of(endpoint: &Endpoint) -> Self {
+        Self { host: endpoint.address.clone(), port: endpoint.port }
+    }
+
+    fn of_instance(ranked: &RankedInstance) -> Self {
+        Self { host: ranked.instance.address().to_owned(), port: ranked.instance.service.port }
+    }
+}
+
+impl fmt::Display for PeerAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&Endpoint::join(&self.host, self.port))
+    }
+}
+
+/// How lookups treat a peer. Of several instances at one address, the first standing in this order counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum PeerStanding {
+    Returned,
+    /// Returned although its host is silent.
+    Doubted,
+    Standby,
+    Hung,
+    Drained,
+    /// For any other reason, or no longer registered.
+    Excluded,
+}
+
+impl PeerStanding {
+    fn of(ranked: &RankedInstance) -> Self {
+        match (ranked.cause, ranked.left_out) {
+            (Some(InstanceCause::Hung), _) => Self::Hung,
+            (Some(InstanceCause::Maintenance), _) => Self::Drained,
+            _ if ranked.weight.is_none() => Self::Excluded,
+            (_, Some(InstanceCause::Standby)) => Self::Standby,
+            (Some(InstanceCause::Silent), None) => Self::Doubted,
+            (_, None | Some(InstanceCause::Warning)) => Self::Returned,
+            (_, Some(_)) => Self::Excluded,
+        }
+    }
+}
+
+/// The role of a service's single writer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum WriterRole {
+    /// The service lacks the option.
+    NotApplicable,
+    Vacant,
+    Conflict,
+    HeldBy(PeerAddress),
+}
+
+/// One version of the service.
+#[derive(Debug, Clone)]
+pub(super) struct ServiceRoutes {
+    pub(super) balancer: Balancer,
+    standings: BTreeMap<PeerAddress, PeerStanding>,
+    pub(super) writer: WriterRole,
+}
+
+impl ServiceRoutes {
+    /// Before the agent has responded.
+    pub(super) fn empty(service: &str) -> Self {
+        Self {
+            balancer: Balancer::fixed(service, &[]),
+            standings: BTreeMap::new(),
+            writer: WriterRole::NotApplicable,
+        }
+    }
+
+    /// The next version. `selected` are the instances with the wanted tags, and `all` also has the others, because one of those
+    /// can be the writer.
+    pub(super) fn next(&self, selected: &[RankedInstance], all: &[RankedInstance]) -> Self {
+        let mut standings: BTreeMap<PeerAddress, PeerStanding> = BTreeMap::new();
+        let drained = all.iter().filter(|ranked| ranked.cause == Some(InstanceCause::Maintenance));
+        for ranked in selected.iter().chain(drained) {
+            let standing = PeerStanding::of(ranked);
+            let known = standings.entry(PeerAddress::of_instance(ranked)).or_insert(standing);
+            *known = standing.min(*known);
+        }
+        let writer = match all.first() {
+            // Only instances carry the option.
+            None if self.writer != WriterRole::NotApplicable => WriterRole::Vacant,
+            Some(first) if first.single_writer => {
+                match all.iter().find(|ranked| ranked.verdict == Some(Usability::Usable)) {
+                    Some(writer) => WriterRole::HeldBy(PeerAddress::of_instance(writer)),
+                    None if all.iter().any(|ranked| ranked.cause == Some(InstanceCause::Conflict)) => {
+                        WriterRole::Conflict
+                    }
+                    None => WriterRole::Vacant,
+                }
+            }
+            Some(_) | None => WriterRole::NotApplicable,
+        };
+        let ranked = Vec::from_iter(selected.iter().filter(|ranked| ranked.weight.is_some()).cloned());
+        Self { balancer: self.balancer.with_instances(&ranked), standings, writer }
+    }
+
+    /// The same verdicts, but no instance to connect to.
+    pub(super) fn closed(self) -> Self {
+        Self { balancer: self.balancer.with_instances(&[]), ..self }
+    }
+
+    pub(super) fn standing_of(&self, peer: &PeerAddress) -> PeerStanding {
+        self.standings.get(peer).copied().unwrap_or(PeerStanding::Excluded)
+    }
+
+    /// Whether a connection that is still being opened may be used. It must not reach an instance that has been drained, or that
+    /// is no longer the writer.
+    pub(super) fn admits(&self, peer: &PeerAddress) -> bool {
+        match &self.writer {
+            WriterRole::HeldBy(writer) => writer == peer,
+            WriterRole::Vacant | WriterRole::Conflict => false,
+            WriterRole::NotApplicable => {
+                !matches!(self.standing_of(peer), PeerStanding::Standby | PeerStanding::Drained)
+            }
+        }
+    }
+}
