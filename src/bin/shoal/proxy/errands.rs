@@ -77,20 +77,23 @@ pub(super) async fn run(mut errands: mpsc::UnboundedReceiver<Errand>, forwarder:
                 forwarder.send(ForwarderInput::Tested { peer, tested, accepted });
             })),
             Some(Errand::EndSession { local, server }) => {
-                let mut all = sessions.borrow_mut();
-                if all.values().map(Vec::len).sum::<usize>() < REMEMBERED_MAX {
-                    if !all.contains_key(&server) {
-                        running.push(Box::pin(end_sessions(server, &sessions)));
-                    }
-                    all.entry(server).or_default().push(OrphanedSession {
-                        local,
-                        reset_at: Instant::now(),
-                        rounds: 0,
-                    });
+                if remember(&sessions, local, server) {
+                    running.push(Box::pin(end_sessions(server, &sessions)));
                 }
             }
         }
     }
+}
+
+/// Returns whether it is the server's first session.
+fn remember(sessions: &OrphanedSessions, local: SocketAddr, server: SocketAddr) -> bool {
+    let mut all = sessions.borrow_mut();
+    if all.values().map(Vec::len).sum::<usize>() >= REMEMBERED_MAX {
+        return false;
+    }
+    let own = all.entry(server).or_default();
+    own.push(OrphanedSession { local, reset_at: Instant::now(), rounds: 0 });
+    own.len() == 1
 }
 
 async fn first_to_accept(candidates: &[(Endpoint, SocketAddr)]) -> Option<Endpoint> {
@@ -137,4 +140,21 @@ fn send_syn(local: SocketAddr, server: SocketAddr) -> io::Result<()> {
     socket.set_linger(Some(Duration::ZERO))?;
     socket.bind(&local.into())?;
     begin_handshake(&socket, server)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn number_of_orphaned_sessions_is_limited() {
+        let (sessions, address) =
+            (OrphanedSessions::default(), |port| SocketAddr::from(([127, 0, 0, 1], port)));
+
+        let servers = (0..30_000)
+            .filter(|number| remember(&sessions, address(*number), address(number / 10_000)))
+            .count();
+
+        assert_eq!((servers, sessions.borrow().values().map(Vec::len).sum::<usize>()), (2, REMEMBERED_MAX));
+    }
 }

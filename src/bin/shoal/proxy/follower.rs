@@ -5,7 +5,7 @@ use super::listener::is_of_this_host;
 use super::log::ProxyLog;
 use super::routes::{ServiceRoutes, WriterRole};
 use shoal::client::{Client, Error, Query, RankedInstance};
-use shoal_protocol::model::is_loopback;
+use shoal_protocol::model::{SINGLE_WRITER_KEY, is_loopback};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -32,8 +32,8 @@ pub(crate) struct ProxiedService {
 pub(crate) struct ServiceFollower {
     client: Client,
     service: ProxiedService,
-    /// The proxy's own.
-    listen_port: u16,
+    /// The proxy's own. It is 0 until the kernel has chosen one.
+    pub(super) listen_port: u16,
     /// The agent's node. It is asked again after each failure.
     own_node: Option<String>,
     /// 0 unless the last request has succeeded.
@@ -172,9 +172,14 @@ impl ServiceFollower {
 
     fn find_obstacle(&self, all: &[RankedInstance]) -> Option<String> {
         let (name, port) = (&self.service.name, self.listen_port);
-        if all.iter().any(|ranked| ranked.verdict.is_none()) {
+        // The previous release's agent does not say who the writer is.
+        let lacks_verdict = |ranked: &RankedInstance| {
+            ranked.verdict.is_none()
+                && ranked.instance.service.meta.get(SINGLE_WRITER_KEY).is_some_and(|value| value == "true")
+        };
+        if all.iter().any(lacks_verdict) {
             return Some(format!(
-                "cannot forward to {name}, because the agent is older than this command ({}): restart the agent",
+                "cannot forward to the single writer {name}, because the agent is older than this command ({}): restart the agent",
                 shoal::VERSION
             ));
         }

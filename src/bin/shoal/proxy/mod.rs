@@ -40,10 +40,11 @@ const STOP_WAIT_MAX: Duration = Duration::from_secs(5);
 /// once signals are handled.
 pub(crate) async fn run(
     listener: ProxyListener,
-    follower: ServiceFollower,
+    mut follower: ServiceFollower,
     patience: Duration,
     on_start: impl FnOnce(),
 ) -> io::Result<()> {
+    follower.listen_port = listener.address.port();
     let mut signals = signals_of(&[Signal::SIGINT, Signal::SIGTERM])?;
     let (log, log_thread) = ProxyLog::start()?;
     let (errands, requests) = tokio::sync::mpsc::unbounded_channel();
