@@ -25,10 +25,10 @@ const NEXT_ATTEMPT_AFTER: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// Further tries wait for that pause too.
 const IMMEDIATE_TRIES_MAX: usize = 16;
-/// How long a caller waits while no attempt is under way.
+/// How long a caller waits while no attempt is under way, or after its FIN.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// A caller that sends its FIN at once waits for a response. One that sends it later has given up, and its request must not be
-/// executed afterwards.
+/// A caller that sends only a FIN, and later than this, has given up waiting for a greeting. Its server would count an empty
+/// connection. Any bytes are delivered instead, because a caller that closes after them may believe that they have been sent.
 const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(250);
 /// For how long the agent's last response says who the single writer is.
 const WRITER_KNOWN_FOR: Duration = Duration::from_secs(5);
@@ -171,9 +171,10 @@ impl PendingDial {
 
     /// Returns whether the caller still waits.
     pub(super) fn note_caller_event(&mut self, event: &Event, now: Instant) -> bool {
-        let had_sent_fin = self.caller.has_sent_fin();
+        let is_late = !self.caller.has_sent_fin() && now > self.accepted + HALF_CLOSE_WITHIN;
         self.caller.note_event(event);
-        let gives_up = !had_sent_fin && self.caller.has_sent_fin() && now > self.accepted + HALF_CLOSE_WITHIN;
+        let gives_up =
+            is_late && self.caller.has_sent_fin() && matches!(self.caller.stream.peek(&mut [0]), Ok(0));
         !self.caller.is_broken && !gives_up
     }
 

@@ -8,9 +8,9 @@
 use super::dial::{begin_handshake, nonblocking_socket};
 use super::forwarder::{ForwarderInput, ForwarderInputs};
 use super::routes::PeerAddress;
-use futures_util::StreamExt as _;
 use futures_util::future::{LocalBoxFuture, select_ok};
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use shoal::client::Endpoint;
 use shoal::host::os::connect::connect_unseen;
 use shoal::host::os::delay_last_ack;
@@ -24,6 +24,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Long enough for a lost SYN on a slow link.
 const TEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// How much later than its replacement the peer may answer.
+const PEER_LATER: Duration = Duration::from_millis(50);
+/// The same if this host may have been cut off. Each SYN and each ARP request is then repeated on its own timer.
+const PEER_LATER_AFTER_CUT: Duration = Duration::from_millis(2_250);
+/// A replacement that takes this long has missed a SYN.
+const SYN_LOST_FROM: Duration = Duration::from_millis(200);
 const REMEMBERED_FOR: Duration = Duration::from_mins(10);
 /// Further sessions are left to their server's keepalive.
 const REMEMBERED_MAX: usize = 20_000;
@@ -39,12 +45,18 @@ pub(super) type ErrandSender = mpsc::UnboundedSender<Errand>;
 #[derive(Debug)]
 pub(super) enum Errand {
     Resolve(String),
-    /// Finds out whether one of the candidates accepts a connection in place of the peer.
-    TestReplacement(PeerAddress, Vec<(Endpoint, SocketAddr)>),
-    EndSession {
-        local: SocketAddr,
-        server: SocketAddr,
-    },
+    TestReplacement(ReplacementTest),
+    EndSession { local: SocketAddr, server: SocketAddr },
+}
+
+/// Finds out whether one of the candidates accepts a connection in place of the peer, and whether the peer is back.
+#[derive(Debug)]
+pub(super) struct ReplacementTest {
+    pub(super) peer: PeerAddress,
+    pub(super) server: SocketAddr,
+    pub(super) candidates: Vec<(Endpoint, SocketAddr)>,
+    /// No candidate has accepted in the previous test.
+    pub(super) has_failed: bool,
 }
 
 /// A connection whose reset may have been lost.
@@ -71,11 +83,9 @@ pub(super) async fn run(mut errands: mpsc::UnboundedReceiver<Errand>, forwarder:
                 let found = tokio::net::lookup_host((name.clone(), 0)).await.into_iter().flatten();
                 forwarder.send(ForwarderInput::Resolved(name, found.map(|address| address.ip()).collect()));
             })),
-            Some(Errand::TestReplacement(peer, candidates)) => running.push(Box::pin(async move {
-                let accepted = first_to_accept(&candidates).await;
-                let tested = candidates.into_iter().map(|(endpoint, _)| endpoint).collect();
-                forwarder.send(ForwarderInput::Tested { peer, tested, accepted });
-            })),
+            Some(Errand::TestReplacement(test)) => {
+                running.push(Box::pin(async { forwarder.send(test.run().await) }))
+            }
             Some(Errand::EndSession { local, server }) => {
                 if remember(&sessions, local, server) {
                     running.push(Box::pin(end_sessions(server, &sessions)));
@@ -96,6 +106,32 @@ fn remember(sessions: &OrphanedSessions, local: SocketAddr, server: SocketAddr) 
     own.len() == 1
 }
 
+impl ReplacementTest {
+    async fn run(self) -> ForwarderInput {
+        let (began, answer) = (Instant::now(), answers(self.server).shared());
+        let search = async {
+            let accepted = first_to_accept(&self.candidates).await;
+            let grace = match accepted {
+                Some(_) if self.has_failed || began.elapsed() >= SYN_LOST_FROM => PEER_LATER_AFTER_CUT,
+                Some(_) | None => PEER_LATER,
+            };
+            (accepted, timeout(grace, answer.clone()).await.unwrap_or(false))
+        };
+        // The peer's handshake begins with the others, and is dropped at once if it succeeds.
+        let (accepted, peer_answers) = tokio::select! {
+            result = search => result,
+            never = answer.clone().then(|_| std::future::pending()) => never,
+        };
+        let tested = self.candidates.into_iter().map(|(endpoint, _)| endpoint).collect();
+        ForwarderInput::Tested { peer: self.peer, tested, accepted, peer_answers }
+    }
+}
+
+/// Whether the host accepts or refuses a connection.
+async fn answers(server: SocketAddr) -> bool {
+    connect_unseen(server).await.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
+}
+
 async fn first_to_accept(candidates: &[(Endpoint, SocketAddr)]) -> Option<Endpoint> {
     let tests = candidates.iter().map(|(endpoint, address)| {
         Box::pin(async move { connect_unseen(address).await.map(|_| endpoint.clone()) })
@@ -106,10 +142,7 @@ async fn first_to_accept(candidates: &[(Endpoint, SocketAddr)]) -> Option<Endpoi
 /// Runs until no session of the server is left.
 async fn end_sessions(server: SocketAddr, sessions: &OrphanedSessions) {
     loop {
-        let answer = timeout(TEST_TIMEOUT, async { connect_unseen(server).await.map(drop) }).await;
-        let is_back = answer.is_ok_and(|answer| {
-            answer.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
-        });
+        let is_back = timeout(TEST_TIMEOUT, answers(server)).await.unwrap_or(false);
         let count = sessions.borrow()[&server].len();
         for position in (0..count).filter(|_| is_back) {
             if let Some(session) =

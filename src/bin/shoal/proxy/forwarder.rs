@@ -1,7 +1,7 @@
 //! The loop that owns every connection. It is a plain epoll loop, because a task for each would take several times the memory.
 
 use super::dial::{ATTEMPTS_MAX, Destinations, DialedServer, PendingDial};
-use super::errands::{Errand, ErrandSender};
+use super::errands::{Errand, ErrandSender, ReplacementTest};
 use super::link::{ByteLink, LinkEnd, LinkState};
 use super::listener::ProxyListener;
 use super::log::ProxyLog;
@@ -17,7 +17,7 @@ use shoal::client::Endpoint;
 use shoal::host::os::sock_diag::SocketDiag;
 use slab::Slab;
 use std::io::{self, ErrorKind};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -51,6 +51,7 @@ pub(super) enum ForwarderInput {
         peer: PeerAddress,
         tested: Vec<Endpoint>,
         accepted: Option<Endpoint>,
+        peer_answers: bool,
     },
     /// Stops accepting, and resets the connections that are still open after this time.
     Stop(Duration),
@@ -321,14 +322,14 @@ impl ForwardingLoop {
             ForwarderInput::Resolved(name, addresses) => {
                 self.destinations.set_addresses(name, addresses, now)
             }
-            ForwarderInput::Tested { peer, tested, accepted } => {
+            ForwarderInput::Tested { peer, tested, accepted, peer_answers } => {
                 let balancer = &self.destinations.routes.balancer;
                 match &accepted {
                     Some(endpoint) => balancer.note_recovery(endpoint),
                     None => tested.iter().for_each(|endpoint| balancer.note_failure(endpoint)),
                 }
                 if let Some(peer) = self.peers.get(&peer) {
-                    peer.end_test(accepted.as_ref().map(PeerAddress::of), now);
+                    peer.end_test(accepted.as_ref().map(PeerAddress::of), peer_answers, now);
                 }
             }
             ForwarderInput::Stop(wait) => (self.listener, self.stop_at) = (None, Some(now + wait)),
@@ -363,11 +364,19 @@ impl ForwardingLoop {
     fn reset(&mut self, number: usize, cause: ResetCause, now: Instant) {
         let ProxyConnection::Open(session, _) = &self.connections[number] else { return };
         let (peer, errand) = (Rc::clone(&session.peer), session.as_errand());
+        let (server, proven_at) = (session.server(), now - session.silence.age_of_proof());
         let mut replacement = String::new();
         if cause.needs_replacement() {
             match peer.replacement(now) {
+                ReplacementState::Found(_)
+                    if cause.rests_on_silence() && peer.has_returned_since(proven_at) =>
+                {
+                    return;
+                }
                 ReplacementState::Found(found) => replacement = format!("; {found} takes over"),
-                ReplacementState::NeedsTest => return self.test_replacements(&peer, now),
+                ReplacementState::NeedsTest { has_failed } => {
+                    return self.test_replacements(&peer, server, has_failed, now);
+                }
                 ReplacementState::NotYet => return,
             }
         }
@@ -387,7 +396,7 @@ impl ForwardingLoop {
     }
 
     /// Tests where a new connection would go if the peer did not accept it.
-    fn test_replacements(&mut self, peer: &ProxyPeer, now: Instant) {
+    fn test_replacements(&mut self, peer: &ProxyPeer, server: SocketAddr, has_failed: bool, now: Instant) {
         let (mut tried, mut candidates) = (vec![peer.endpoint.clone()], Vec::new());
         while tried.len() <= ATTEMPTS_MAX
             && let Some(endpoint) = self.destinations.choose(&tried, now)
@@ -402,7 +411,14 @@ impl ForwardingLoop {
         }
         if !candidates.is_empty() {
             peer.begin_test();
-            self.errands.send(Errand::TestReplacement(peer.address.clone(), candidates)).ok();
+            self.errands
+                .send(Errand::TestReplacement(ReplacementTest {
+                    peer: peer.address.clone(),
+                    server,
+                    candidates,
+                    has_failed,
+                }))
+                .ok();
         }
     }
 

@@ -12,8 +12,6 @@ use tokio::time::Instant;
 /// For how long a replacement counts after it has accepted a connection.
 const ACCEPTED_FOR: Duration = Duration::from_secs(1);
 const RETEST_AFTER: Duration = Duration::from_millis(500);
-/// If no instance accepted, this host may have been cut off. Its probes then need this long to show that the peer is back too.
-const SETTLE_FOR: Duration = Duration::from_millis(1_250);
 /// Further resets within this time, for the same cause, belong to the same failover.
 const FAILOVER_LASTS: Duration = Duration::from_secs(30);
 
@@ -30,22 +28,16 @@ pub(super) struct ProxyPeer {
 #[derive(Debug, Default)]
 struct ReplacementSearch {
     is_running: bool,
-    /// The last result and its time.
-    last: Option<(SearchResult, Instant)>,
-}
-
-#[derive(Debug)]
-enum SearchResult {
-    Refused,
-    /// One has accepted, but the test before had failed.
-    Settling,
-    Accepted(PeerAddress),
+    /// The replacement that the last test has found, and when it ended.
+    last: Option<(Option<PeerAddress>, Instant)>,
+    /// Since when the peer itself has answered the tests.
+    answers_since: Option<Instant>,
 }
 
 /// Whether a peer has a replacement.
 pub(super) enum ReplacementState {
     Found(PeerAddress),
-    NeedsTest,
+    NeedsTest { has_failed: bool },
     NotYet,
 }
 
@@ -53,30 +45,35 @@ impl ProxyPeer {
     pub(super) fn replacement(&self, now: Instant) -> ReplacementState {
         let search = self.search.borrow();
         match &search.last {
-            Some((SearchResult::Accepted(found), at)) if now < *at + ACCEPTED_FOR => {
-                ReplacementState::Found(found.clone())
-            }
-            Some((SearchResult::Refused, at)) if now < *at + RETEST_AFTER => ReplacementState::NotYet,
-            Some((SearchResult::Settling, at)) if now < *at + SETTLE_FOR => ReplacementState::NotYet,
+            Some((Some(found), at)) if now < *at + ACCEPTED_FOR => ReplacementState::Found(found.clone()),
+            Some((None, at)) if now < *at + RETEST_AFTER => ReplacementState::NotYet,
             _ if search.is_running => ReplacementState::NotYet,
-            _ => ReplacementState::NeedsTest,
+            Some((None, at)) if now < *at + FAILOVER_LASTS => {
+                ReplacementState::NeedsTest { has_failed: true }
+            }
+            _ => ReplacementState::NeedsTest { has_failed: false },
         }
+    }
+
+    /// Whether the peer has begun to answer new connections since `at`. An older silence then proves nothing, because the
+    /// kernel may only be waiting for its next retransmission.
+    pub(super) fn has_returned_since(&self, at: Instant) -> bool {
+        self.search.borrow().answers_since.is_some_and(|since| since > at)
     }
 
     pub(super) fn begin_test(&self) {
         self.search.borrow_mut().is_running = true;
     }
 
-    pub(super) fn end_test(&self, accepted: Option<PeerAddress>, now: Instant) {
+    pub(super) fn end_test(&self, accepted: Option<PeerAddress>, peer_answers: bool, now: Instant) {
         let mut search = self.search.borrow_mut();
-        let result = match (accepted, &search.last) {
-            (None, _) => SearchResult::Refused,
-            (Some(_), Some((SearchResult::Refused, at))) if now < *at + FAILOVER_LASTS => {
-                SearchResult::Settling
-            }
-            (Some(found), _) => SearchResult::Accepted(found),
+        let is_recent = search.last.as_ref().is_some_and(|(_, at)| now < *at + FAILOVER_LASTS);
+        let since = search.answers_since.filter(|_| is_recent).unwrap_or(now);
+        *search = ReplacementSearch {
+            is_running: false,
+            last: Some((accepted, now)),
+            answers_since: peer_answers.then_some(since),
         };
-        *search = ReplacementSearch { is_running: false, last: Some((result, now)) };
     }
 
     /// Returns whether this is the first reset of a failover.

@@ -35,6 +35,10 @@ impl ResetCause {
         }
     }
 
+    pub(super) const fn rests_on_silence(self) -> bool {
+        matches!(self, Self::SilentAndExcluded | Self::Silent)
+    }
+
     /// Completes "because".
     pub(super) fn describe(self, patience: Duration) -> String {
         let silent_for =

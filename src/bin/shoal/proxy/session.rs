@@ -92,6 +92,10 @@ impl ProxySession {
         (backlog.is_none() && queued == 0) || now >= self.sampled_at + DRAIN_STALL_MAX
     }
 
+    pub(super) const fn server(&self) -> SocketAddr {
+        self.addresses.1
+    }
+
     /// Ends the server's side in case the reset is lost.
     pub(super) const fn as_errand(&self) -> Errand {
         Errand::EndSession { local: self.addresses.0, server: self.addresses.1 }

@@ -60,6 +60,11 @@ impl PeerSilence {
         self.unanswered > 0
     }
 
+    /// How long ago the latest transmission was sent that is known to be unanswered.
+    pub(super) fn age_of_proof(&self) -> Duration {
+        self.length - self.proven
+    }
+
     /// Whether the silence has lasted for `wait`. A transmission in the last quarter of that time, or later, must be unanswered.
     pub(super) fn has_lasted(&self, wait: Duration) -> bool {
         self.length >= wait && self.proven >= wait * 3 / 4

@@ -25,6 +25,8 @@ const PROBES_AT_START: usize = 10;
 const DNS_CACHE_MAX: Duration = Duration::from_secs(35);
 /// This allows for a hung primary, whose standby takes over after about 8 s. A run of successes may finish.
 const FAULT_MAX: Duration = Duration::from_secs(12);
+/// Lookups do not notice one cut link, so `shoal proxy` needs up to 20 s to leave it.
+const CUT_MAX: Duration = Duration::from_secs(22);
 /// In addition to the time that the application takes to start.
 const RECOVERY_MAX: Duration = Duration::from_secs(15);
 /// Failures that are closer to each other share a line of the timeline.
@@ -82,7 +84,7 @@ pub(super) async fn run(
     let fault = fault.aimed(application, &calm.traffic);
     let loses_resolver = fault.kind == FaultKind::KillAgent && site.uses_dns(fault.target).await?;
     let shortest = if loses_resolver { args.hold.max(DNS_CACHE_MAX) } else { args.hold };
-    let longest = shortest.max(FAULT_MAX);
+    let longest = shortest.max(if matches!(fault.kind, FaultKind::Cut(_)) { CUT_MAX } else { FAULT_MAX });
     let began_s = site.fetch::<TimelineCopy>("timeline").await?.now_s;
     let began = Instant::now();
     prober.take_lateness();
