@@ -275,7 +275,7 @@ func (s *Service) Call(ctx context.Context, options Options, request func(ctx co
 	if options.Timeout <= 0 {
 		return fmt.Errorf("Options.Timeout is %v: expected a positive duration", options.Timeout)
 	}
-	err := fmt.Errorf("no instance of %s is usable: `shoal checks %[1]s` says why", s.name)
+	err := fmt.Errorf("no instance of %s is usable: `shoal services %[1]s` says why", s.name)
 	for try, tried := 0, map[string]int{}; try < maxTries; try++ {
 		address, isTrial := s.choose(tried, options)
 		if address == "" {

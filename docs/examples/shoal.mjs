@@ -233,7 +233,7 @@ export async function follow(name) {
           lastError = error;
         }
       }
-      throw lastError ?? new Error(`no instance of ${name} is usable: \`shoal checks ${name}\` says why`);
+      throw lastError ?? new Error(`no instance of ${name} is usable: \`shoal services ${name}\` says why`);
     },
   };
 }

@@ -140,7 +140,7 @@ def test_unknown_service_is_told_from_one_without_healthy_instances() -> None:
             call("web")
     with shoal.register("web", checks=[{"TTL": "60s"}]):
         assert shoal.resolve("web") == []
-        with pytest.raises(shoal.NoHealthyInstanceError, match="shoal checks web"):
+        with pytest.raises(shoal.NoHealthyInstanceError, match="shoal services web"):
             shoal.choose("web")
 
 

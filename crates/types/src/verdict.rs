@@ -67,6 +67,7 @@ macro_rules! causes {
 const PROBLEM: bool = true;
 const EXPECTED: bool = false;
 
+// The variant, its word, what it leaves of the instance, whether it needs attention, its label and its explanation.
 causes! {
     Standby = "standby", Usable, EXPECTED, "on standby", "it is a standby, and an instance with a lower priority number is usable";
     Zone = "zone", Usable, EXPECTED, "in another zone", "lookups from this host prefer another zone";

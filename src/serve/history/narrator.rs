@@ -124,6 +124,13 @@ impl Narrator {
             Some(difference) => event.detail = difference,
             None => {}
         }
+        // Its status alone would say that callers get it.
+        if let ChangeKind::InstanceAdded(instance, _) = &change.kind
+            && let Some(cause) = node.and_then(|node| views.after.verdict(node, instance).barred_by)
+            && event.detail.is_empty()
+        {
+            event.detail = format!("not returned on this host, because {}", cause.explanation());
+        }
         if is_own && name == EventName::MemberRestarted {
             super::event::REJOINED.clone_into(&mut event.reason);
             let [now, before] = views.both().map(|view| view.own_keys().first().copied());

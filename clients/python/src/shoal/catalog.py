@@ -86,7 +86,11 @@ def parse_health(entries: list[dict[str, Any]]) -> list[Instance]:
 def parse_watched(entry: dict[str, Any]) -> Instance:
     """Read an instance in an event of `GET /v1/shoal/watch`."""
     # The agent has no address for an instance whose node vanished in the meantime.
-    return _instance(entry["service"], node=entry["node"], host=entry["address"] or "", status=entry["status"])
+    host = entry["address"] or ""
+    # A lookup shows such an instance with a critical check.
+    is_barred = "barred_by" in entry and entry["status"] != "maintenance"
+    status = "critical" if is_barred else entry["status"]
+    return _instance(entry["service"], node=entry["node"], host=host, status=status)
 
 
 def _instance(

@@ -71,7 +71,7 @@ class Choices:
             return min(picks, key=lambda pick: pick[0])[1]
         if self.instances:
             raise NoHealthyInstanceError(
-                f"no instance of {self._name!r} is healthy: `shoal checks {self._name}` says why"
+                f"no instance of {self._name!r} is healthy: `shoal services {self._name}` says why"
             )
         tagged = f" with tag {self._tag!r}" if self._tag else ""
         raise UnknownServiceError(f"no instance of {self._name!r} is registered{tagged}")

@@ -1,7 +1,7 @@
 //! The events of `/v1/shoal/watch`.
 
 use super::{MemberReport, Routing, RoutingRow};
-use crate::Health;
+use crate::{Health, InstanceCause};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -40,7 +40,11 @@ responses! {
         status: Option<Health>,
         service: S,
         checks: Option<Vec<Value>>;
-        omitted_if_none { routing: Routing, }
+        omitted_if_none {
+            /// Why lookups on the agent's host never return it, whatever its `status` is.
+            barred_by: InstanceCause,
+            routing: Routing,
+        }
     }
     ServiceNames { #[serde(rename = "ID")] id: String, #[serde(rename = "Service")] name: String }
     CheckReport {

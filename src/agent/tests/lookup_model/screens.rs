@@ -89,6 +89,12 @@ fn every_screen_shows_the_same_verdict() {
                 {
                     assert_eq!(&row[field], value, "{field} of {context}");
                 }
+                let is_barred = instance.address == AddressKind::Loopback && instance.host.number != 1;
+                assert_eq!(
+                    find(&streamed, "/service/ID", &id).unwrap()["barred_by"] == "loopback",
+                    is_barred,
+                    "{context}"
+                );
                 if report["health"] != "conflict" {
                     assert!(
                         row["label"].as_str().is_none_or(|label| reason.contains(label)),

@@ -222,7 +222,9 @@ pub(super) fn why_excluded(ranked: &RankedInstance, room: Option<usize>) -> Stri
     // The check that the agent adds for a cause only repeats it.
     let check = worst_check(&ranked.instance).filter(|check| check.id != cause.check_id());
     match check.map(|check| check_text(check, room)) {
-        Some(text) if !text.is_empty() => format!("{} ({text})", cause.explanation()),
+        Some(text) if !text.is_empty() && text != cause.explanation() => {
+            format!("{} ({text})", cause.explanation())
+        }
         Some(_) | None => cause.explanation().to_owned(),
     }
 }

@@ -385,6 +385,7 @@ fn instance_object(
         status: health,
         service: json_of(&AgentService::new(record, view.datacenter())),
         checks,
+        barred_by: node.and_then(|node| view.verdict(node, instance).barred_by),
         routing: None,
     }
 }
