@@ -35,6 +35,18 @@ def venv(requirements: Path) -> Path:
     return Path(outside(".ci/venv", requirements))
 
 
+def npm(package: str) -> Path:
+    """Installs `PACKAGE@VERSION` from npm, and returns a `node_modules` that contains it."""
+    prefix = ROOT / "target/tools" / f"npm-{package.replace('/', '-')}"
+    if not (prefix / "installed").exists():
+        prefix.mkdir(parents=True, exist_ok=True)
+        flags = ["--loglevel=error", "--prefer-offline", "--ignore-scripts", "--no-audit", "--no-fund"]
+        # Concurrent runs take turns.
+        outside("flock", prefix, "npm", "install", "--prefix", prefix, *flags, package)
+        (prefix / "installed").touch()
+    return prefix / "node_modules"
+
+
 def releases() -> list[str]:
     """The commits of the releases that tests compare this version with, the newest last."""
     return subprocess.check_output([ROOT / ".ci/release", "list"], text=True).split()

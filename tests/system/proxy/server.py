@@ -1,0 +1,43 @@
+"""Runs on a host: a server that responds to each line with the host's name and that line.
+
+The arguments are the address and the port. It prints each line that it receives, so its log shows what was executed.
+`wait` gets no response. After `stall`, that connection is not read until SIGUSR1. `skip N` discards the next N bytes.
+"""
+
+import os
+import signal
+import socket
+import sys
+import threading
+from contextlib import suppress
+
+resumed = threading.Event()
+
+
+def serve(connection: socket.socket) -> None:
+    """Serves one connection until it ends."""
+    with connection, connection.makefile("rb") as reader, suppress(OSError):
+        for line in reader:
+            os.write(sys.stdout.fileno(), line)
+            match line.split():
+                case [b"wait"]:
+                    continue
+                case [b"stall"]:
+                    resumed.wait()
+                case [b"skip", count]:
+                    reader.read(int(count))
+            connection.sendall(socket.gethostname().encode() + b" " + line)
+
+
+def main() -> None:
+    """Serves until it is killed."""
+    address, port = sys.argv[1:]
+    signal.signal(signal.SIGUSR1, lambda *_: resumed.set())
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    listener = socket.create_server((address, int(port)), family=family, backlog=1024)
+    while True:
+        threading.Thread(target=serve, args=[listener.accept()[0]], daemon=True).start()
+
+
+if __name__ == "__main__":
+    main()
