@@ -34,6 +34,15 @@ shoal_settings: {}
 # Variables named shoal_services_ANYTHING add to this one. For the same ID, the last in alphabetical order wins.
 shoal_services: {}
 
+# Proxies (docs/proxy.md) by name. Each runs as the unit shoal-proxy@NAME. `listen` is required, and `service` defaults to the
+# name. `tags`, `port`, `patience` and `cluster` are the flags of `shoal proxy`. A proxy that you remove here is stopped.
+# Variables named shoal_proxies_ANYTHING add to this one. For the same name, the last in alphabetical order wins.
+#
+#   shoal_proxies:
+#     cache: { listen: 16379 }
+#     reports: { service: pg-read, tags: [reports], listen: "172.17.0.1:5001", patience: 30s }
+shoal_proxies: {}
+
 # Named tokens for `access`. Each is a secret, or a list of secrets that overlap during a rotation.
 # A host that has had a token keeps requiring one, until you set `http_require_token: false` in shoal_settings.
 #

@@ -38,7 +38,7 @@ def refuse_misspelt_variables(module: Any) -> None:
     """A misspelt shoal_services would leave the empty default in place, and so remove every service."""
     defaults = module.params["defaults"]
     for name in sorted(set(module.params["variables"]) - set(defaults)):
-        if name.startswith(("shoal_settings_", "shoal_services_", "shoal_service_keys_")):
+        if name.startswith(("shoal_settings_", "shoal_services_", "shoal_service_keys_", "shoal_proxies_")):
             continue
         for meant in difflib.get_close_matches(name, defaults, n=1, cutoff=0.9):
             module.fail_json(msg=f"the role has no variable {name}: did you mean {meant}?")

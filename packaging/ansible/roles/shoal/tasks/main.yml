@@ -46,3 +46,10 @@
     - name: Forward the domain also where the agent is unchanged
       ansible.builtin.include_tasks: resolver.yml
       when: shoal_resolver != 'none'
+
+    - name: Start, restart and remove proxies
+      shoal_proxy_units:
+        proxies: "{{ shoal_merged_proxies }}"
+      diff: false
+      throttle: 1
+      when: not ansible_check_mode and shoal_proxy_plan is changed

@@ -12,6 +12,7 @@
       - "{{ '' if shoal_resolver in ['auto', 'systemd-resolved', 'dnsmasq', 'unbound', 'none'] else 'a supported resolver in shoal_resolver' }}"
       - "{{ '' if shoal_settings is mapping else 'a mapping in shoal_settings' }}"
       - "{{ '' if shoal_services is mapping else 'a mapping in shoal_services' }}"
+      - "{{ '' if shoal_proxies is mapping else 'a mapping in shoal_proxies' }}"
       - "{{ '' if shoal_tokens is mapping else 'a mapping in shoal_tokens' }}"
       - "{{ '' if shoal_secret_files is mapping else 'a mapping in shoal_secret_files' }}"
       - "{{ '' if shoal_service_keys is mapping else 'a mapping in shoal_service_keys' }}"
@@ -29,6 +30,12 @@
     resolver: "{{ shoal_resolver }}"
     package: "{{ shoal_package_path }}"
   register: shoal_found
+
+- name: Validate the proxies, and compare them with those that run
+  shoal_proxy_units:
+    proxies: "{{ shoal_merged_proxies }}"
+  check_mode: true
+  register: shoal_proxy_plan
 
 - name: Create the package cache
   ansible.builtin.file:

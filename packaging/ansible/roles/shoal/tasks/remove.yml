@@ -2,6 +2,9 @@
 - name: Stop forwarding the domain from the host's resolver
   shoal_resolver:
 
+- name: Stop and remove the proxies
+  shoal_proxy_units:
+
 - name: Leave the cluster, and remove the package, the data and the keys
   shoal_removal:
 

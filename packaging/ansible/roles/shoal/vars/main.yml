@@ -11,6 +11,9 @@ shoal_merged_settings: >-
 shoal_merged_services: >-
   {{ query('ansible.builtin.vars', *(query('ansible.builtin.varnames', '^shoal_services($|_)') | sort))
   | select('mapping') | list | combine | to_json | b64encode }}
+shoal_merged_proxies: >-
+  {{ query('ansible.builtin.vars', *(query('ansible.builtin.varnames', '^shoal_proxies($|_)') | sort))
+  | select('mapping') | list | combine | to_json | b64encode }}
 shoal_merged_service_keys: >-
   {{ query('ansible.builtin.vars', *(query('ansible.builtin.varnames', '^shoal_service_keys($|_)') | sort))
   | select('mapping') | list | combine }}
