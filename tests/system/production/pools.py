@@ -1,4 +1,4 @@
-"""Clients on app-1 that write through the PgBouncer, HAProxy and JDBC recipes of docs/primary.md.
+"""Clients on app-1 that write through the recipes of docs/primary.md for `shoal proxy` and PgBouncer.
 
 Each row records the server that wrote it, and when. All hosts share the test's clock.
 """
@@ -19,21 +19,29 @@ LOGIN = "host=127.0.0.1 password=CHANGE-ME"
 POOLED = {
     "pgbouncer-session": f"{LOGIN} port=6432 dbname=app user=app",
     "pgbouncer-transaction": f"{LOGIN} port=6432 dbname=app user=batch",
-    "haproxy": f"{LOGIN} port=5000 dbname=app user=app",
+    # Without the guide's target_session_attrs, so that only the proxy keeps this client from a wrong server.
+    "proxy": f"{LOGIN} port=5000 dbname=app user=app",
 }
-CLIENTS = [*POOLED, "jdbc"]
+JAVA = "java -cp /usr/share/java/postgresql.jar /root/JdbcWriter.java"
+CLIENTS = {
+    **{name: f"python3 /root/pooled_writer.py {name} '{target}'" for name, target in POOLED.items()},
+    "proxy-url": "env PGUSER=app PGPASSWORD=CHANGE-ME python3 /root/pooled_writer.py proxy-url ${DATABASE_URL}",
+    "jdbc-kept": f"{JAVA} jdbc-kept keep",
+    "jdbc-fresh": f"{JAVA} jdbc-fresh reconnect",
+}
 # These existed before the recipes, and always lead to db-1.
 NEIGHBOURS = {
     "pgbouncer-neighbour": f"{LOGIN} port=6432 dbname=other user=batch",
-    "haproxy-neighbour": f"{LOGIN} port=5001 dbname=app user=app",
+    "proxy-neighbour": f"{LOGIN} port=5001 dbname=app user=app",
 }
 EXISTING_CONFIGURATION = r"""
-apt-get install -y pgbouncer haproxy python3-psycopg2 default-jdk-headless libpostgresql-jdbc-java
+apt-get install -y pgbouncer python3-psycopg2 default-jdk-headless libpostgresql-jdbc-java
 echo '"batch" "CHANGE-ME"' >> /etc/pgbouncer/userlist.txt
 sed -i -e '/^\[databases\]/a other = host=10.0.0.1 dbname=app' \
     -e '/^\[users\]/a batch = pool_mode=transaction' /etc/pgbouncer/pgbouncer.ini
-printf 'listen other\n bind :5001\n mode tcp\n server db-1 10.0.0.1:5432\n' >> /etc/haproxy/haproxy.cfg
-systemctl restart pgbouncer haproxy
+systemctl restart pgbouncer
+echo 'OPTIONS=other --listen 5001' > /etc/default/shoal-proxy-other
+systemctl enable --now shoal-proxy@other
 """
 SCHEMA = r"""
 CREATE USER app PASSWORD 'CHANGE-ME';
@@ -85,20 +93,21 @@ class Pools:
         self.first, self.second, self.app = datacenter.hosts
         install_postgres(datacenter)
         self.first.output("runuser -u postgres -- psql -v ON_ERROR_STOP=1", SCHEMA)
+        self.first.write("/etc/shoal/other.toml", '[[service]]\nname = "other"\nport = 5432\n')
+        self.first.output("shoal reload")
         self.app.output(EXISTING_CONFIGURATION)
-        for block in step("PgBouncer") + step("HAProxy") + step("JDBC"):
+        for block in step("The proxy") + step("PgBouncer"):
             block.run(self.app)
-        install_files(GUIDE.section("JDBC", level=3), self.app)
+        install_files(GUIDE.section("The proxy", level=3), self.app)
 
         for program in ("pooled_writer.py", "JdbcWriter.java"):
             shutil.copy(Path(__file__).with_name(program), self.app.root / "root")
-        commands = {name: f"python3 /root/pooled_writer.py {name} '{target}'" for name, target in POOLED.items()}
-        commands["jdbc"] = "java -cp /usr/share/java/postgresql.jar /root/JdbcWriter.java"
-        for name, command in commands.items():
+        for name, command in CLIENTS.items():
             unit = CLIENT_UNIT.format(name=name, command=command)
             self.app.write(f"/etc/systemd/system/client-{name}.service", unit)
             self.app.output(f"systemctl enable --now client-{name}")
-        self.app.spawn("pools", "journalctl", "--follow", "--unit=render-*", "--unit=haproxy-pg", "--unit=pgbouncer")
+        units = ("--unit=render-pgbouncer", "--unit=shoal-proxy@*", "--unit=pgbouncer")
+        self.app.spawn("pools", "journalctl", "--follow", *units)
         wait_for_writes(self.first, time.time())
 
     def failures(self) -> dict[str, int]:

@@ -1,4 +1,4 @@
-"""Follows the recipes of docs/primary.md for PgBouncer, HAProxy and JDBC, and looks where the rows were written.
+"""Follows the recipes of docs/primary.md for `shoal proxy` and PgBouncer, and looks where the rows were written.
 
 `-s` prints the rows for docs/performance.md. Each test leaves db-1 as the primary, and db-2 as its standby.
 """
@@ -10,7 +10,7 @@ import pytest
 
 from .database import start_cluster, step
 from .datacenter import poll_slowly
-from .pools import CLIENTS, NEIGHBOURS, POOLED, Pools, wait_for_writes, write_times
+from .pools import CLIENTS, JAVA, NEIGHBOURS, POOLED, Pools, wait_for_writes, write_times
 
 pytestmark = [pytest.mark.release, pytest.mark.shipped]
 
@@ -24,7 +24,8 @@ WATCH_S = 3
 @pytest.fixture(scope="module")
 def pools(module_sandbox, shoal):
     pools = Pools(start_cluster(module_sandbox, shoal))
-    print(pools.app.output("dpkg-query -W pgbouncer haproxy libpostgresql-jdbc-java default-jdk-headless"))
+    print(pools.app.output("dpkg-query -W pgbouncer libpostgresql-jdbc-java default-jdk-headless"))
+    print("| event |", " | ".join(CLIENTS), "|")
     return pools
 
 
@@ -95,8 +96,36 @@ def test_restart_of_the_primarys_agent_closes_no_connection(pools):
     restart_unnoticed(pools, pools.first, "shoal")
 
 
-def test_restart_of_the_renderers_closes_no_connection(pools):
-    restart_unnoticed(pools, pools.app, "render-pgbouncer render-haproxy-pg")
+def test_restart_of_the_renderer_closes_no_connection(pools):
+    restart_unnoticed(pools, pools.app, "render-pgbouncer")
+
+
+def test_tls_clients_verify_the_servers_name_through_the_proxy(pools):
+    """Follows the advice in docs/proxy.md."""
+    certificate = pools.first.output(
+        """cd /etc/postgresql/15/main
+        openssl req -x509 -nodes -subj /CN=db.example.com -keyout tls.key -out tls.crt
+        chown postgres tls.key
+        for kind in cert:crt key:key; do pg_conftool 15 main set ssl_${kind%:*}_file $PWD/tls.${kind#*:}; done
+        systemctl reload postgresql@15-main
+        cat tls.crt"""
+    )
+    pools.app.write("/root/tls.crt", certificate)
+    psql = "psql -c '' 'port=5000 dbname=app user=app password=CHANGE-ME sslmode=verify-full sslrootcert=tls.crt {}'"
+    poll_slowly("libpq connects", lambda: pools.app.succeeds(psql.format("host=db.example.com hostaddr=127.0.0.1")))
+    assert not pools.app.succeeds(psql.format("host=127.0.0.1"))
+
+    began = time.time()
+    pools.app.output("echo 127.0.0.1 db.example.com >> /etc/hosts")
+    for host in ("db.example.com", "127.0.0.1"):
+        url = f"jdbc:postgresql://{host}:5000/app?sslmode=verify-full&sslrootcert=/root/tls.crt"
+        log = f"StandardOutput=append:/root/{host}.log"
+        pools.app.output(f"systemd-run -u tls-{host} -p {log} -E 'JDBC_URL={url}' {JAVA} {host} keep")
+    try:
+        poll_slowly("JDBC writes", lambda: "db.example.com" in write_times(pools.first, began))
+        poll_slowly("JDBC rejects the address", lambda: pools.app.succeeds("grep 'not be verified' 127.0.0.1.log"))
+    finally:
+        pools.app.output("systemctl stop 'tls-*'")
 
 
 def test_drain_stops_writes(pools):
