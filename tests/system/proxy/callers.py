@@ -8,10 +8,12 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from itertools import count, groupby
-from textwrap import shorten
+from itertools import count
 
 from system.harness import PATIENCE_S, Machine, hold, poll
+
+# Of more resets, only the first and the last are printed.
+SHOWN_MAX = 10
 
 
 class Connection:
@@ -43,7 +45,7 @@ class Connection:
         poller = select.poll()
         poller.register(self.socket, select.POLLRDHUP)
         events = sum(event for _, event in poller.poll(0))
-        if events & select.POLLHUP:
+        if events & select.POLLERR:
             return "reset"
         return "closed" if events else "open"
 
@@ -73,10 +75,12 @@ def wait_for_resets(
         return len(times) == len(connections)
 
     try:
-        poll(f"resets of {', '.join(connections)}", all_are_reset, patience_s)
+        poll(f"{len(connections)} resets", all_are_reset, patience_s)
     finally:
-        names_by_time = groupby(times, lambda name: f"{times[name]:.1f} s")
-        print("resets:", "; ".join(f"{at} {shorten(', '.join(names), 80)}" for at, names in names_by_time))
+        shown = list(times.items())
+        if len(shown) > SHOWN_MAX:
+            shown = [("first", shown[0][1]), (f"last of {len(shown)}", shown[-1][1])]
+        print("resets:", ", ".join(f"{name} {seconds:.1f} s" for name, seconds in shown))
     return times
 
 

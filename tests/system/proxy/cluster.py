@@ -19,6 +19,8 @@ from .callers import Connection
 ORDINARY_UID = 4321
 AS_ORDINARY_USER = ("setpriv", f"--reuid={ORDINARY_UID}", f"--regid={ORDINARY_UID}", "--clear-groups")
 GOSSIP_PORT = 7946
+# While it waits for ARP, the kernel holds packets back for up to 3 s, and no reset can recall them.
+ARP_QUEUE_S = 4
 SERVER = Path(__file__).with_name("server.py")
 # The switch drops the frames of each port in the set, so neither end gets an error.
 SWITCH = """

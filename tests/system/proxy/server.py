@@ -1,7 +1,8 @@
 """Runs on a host: a server that responds to each line with the host's name and that line.
 
 The arguments are the address and the port. It prints each line that it receives, so its log shows what was executed.
-`wait` gets no response. After `stall`, that connection is not read until SIGUSR1. `skip N` discards the next N bytes.
+A line that begins with `wait` gets no response. After `stall`, that connection is not read until SIGUSR1. `skip N`
+discards the next N bytes.
 """
 
 import os
@@ -20,7 +21,7 @@ def serve(connection: socket.socket) -> None:
         for line in reader:
             os.write(sys.stdout.fileno(), line)
             match line.split():
-                case [b"wait"]:
+                case [b"wait", *_]:
                     continue
                 case [b"stall"]:
                     resumed.wait()

@@ -56,11 +56,12 @@ def user_with_shop(sandbox, package, shop):
 
 
 def assert_neither_down_nor_stuck(user):
-    done = user.attempt("shoal", "sandbox", "explore", "sandbox.toml", "--format=json", timeout_s=900)
+    # The default of five sandboxes for each core would starve the tests that run alongside this one.
+    done = user.attempt("shoal", "sandbox", "explore", "sandbox.toml", "--format=json", "--jobs=3", timeout_s=900)
     assert done.returncode in (0, 1), done.stderr
     rows = json.loads(done.stdout)["faults"]
     for row in rows:
-        print({key: value for key, value in row.items() if key != "timeline"})
+        print("{fault}: {verdict}, {failed} of {probes} probes failed".format(**row))
     assert {"power-off", "hang", "partition", "cut"} <= {row["fault"].split()[0] for row in rows}
     assert {row["fault"]: row["verdict"] for row in rows if row["verdict"] in ("down", "stuck")} == {}
 

@@ -1,13 +1,15 @@
 """Each row of the table in docs/proxy.md. A busy machine can only delay a reset, so the earliest times are asserted."""
 
+import socket
 import time
+from contextlib import suppress
 
 import pytest
 
 from system.harness import poll
 
 from .callers import hold_open, in_use, wait_for_resets
-from .cluster import ThreeStates
+from .cluster import ARP_QUEUE_S, ThreeStates
 
 # A probe or a segment that was sent just before the fault can be the first without an acknowledgement.
 SLACK_S = 0.5
@@ -38,6 +40,33 @@ def test_power_cut_resets_only_connections_that_have_a_replacement(cluster):
     for proxy in proxies:
         assert proxy.ask() == "b"
         proxy.assert_one_failover(EXCLUDED.format(3))
+
+
+@pytest.mark.release
+def test_power_cut_resets_a_half_closed_connection_and_an_upload_that_the_server_does_not_read(cluster):
+    a = cluster.a
+    service = cluster.service("pair", a, cluster.b)
+    proxy = service.proxy()
+    half_closed, upload = proxy.connect_to(a), proxy.connect_to(a)
+    for connection in (half_closed, upload):
+        connection.send("stall")
+    half_closed.socket.shutdown(socket.SHUT_WR)
+    upload.socket.setblocking(False)
+
+    def has_zero_window():
+        with suppress(BlockingIOError):
+            upload.socket.send(bytes(1 << 20))
+        return "persist" in cluster.app.sockets_to(service.port)
+
+    poll("the window closes", has_zero_window)
+    connections = {"half-closed": half_closed, "upload": upload}
+    hold_open(connections, 5)
+
+    began = time.monotonic()
+    a.power_off()
+
+    # The kernel doubles the time between window probes, and the proxy waits for three.
+    wait_for_resets(connections, began, 120)
 
 
 @pytest.mark.release
@@ -151,6 +180,7 @@ def test_connections_leave_a_cut_off_writer_only_once_another_is_the_writer(clus
         b.agent.put("/v1/agent/check/pass/service:db")
         wait_for_resets(states.all, began)
         assert proxy.ask() == "b"
+        hold_open({"new": proxy.connect_to(b)}, ARP_QUEUE_S)
 
     poll("the old writer's sessions end", lambda: a.sessions(service.port) == 0)
     assert "in flight" not in a.received(service.port)

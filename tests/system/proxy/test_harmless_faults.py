@@ -169,7 +169,7 @@ def test_connections_to_an_only_instance_outlast_a_cut_of_20_seconds(cluster):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("duration_s", [5, 18, 35])
+@pytest.mark.parametrize("duration_s", [5, 16, 21, 35])
 def test_caller_that_is_cut_off_from_all_hosts_keeps_its_connections(cluster, duration_s):
     pair = Pair(cluster)
 

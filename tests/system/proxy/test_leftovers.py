@@ -11,8 +11,8 @@ import pytest
 
 from system.harness import hold, poll, poll_equal, programs
 
-from .callers import Connection, wait_for_resets
-from .cluster import AS_ORDINARY_USER, ORDINARY_UID, ThreeStates, timed
+from .callers import Connection, hold_open, wait_for_resets
+from .cluster import ARP_QUEUE_S, AS_ORDINARY_USER, ORDINARY_UID, ThreeStates, timed
 
 
 def test_queued_bytes_never_arrive_and_the_servers_sessions_end_when_its_host_returns(cluster):
@@ -41,7 +41,7 @@ def test_request_that_its_caller_abandons_during_a_cut_is_discarded_by_the_failo
     began = time.monotonic()
     with a.cut_off():
         states.send()
-        poll("the request is queued", lambda: "unacked" in cluster.app.sockets_to(service.port))
+        hold_open(states.all, 1)
         if ending == "reset":
             states.sending.abort()
         else:
@@ -51,6 +51,24 @@ def test_request_that_its_caller_abandons_during_a_cut_is_discarded_by_the_failo
             "the request is discarded",
             lambda: not cluster.app.sockets_to(service.port, "state", "synchronized", "exclude", "time-wait"),
         )
+
+    poll_equal("the server's sessions", lambda: a.sessions(service.port), 0)
+    assert "in flight" not in a.received(service.port)
+
+
+@pytest.mark.release
+def test_queued_bytes_never_arrive_once_arp_has_given_up(cluster):
+    a = cluster.a
+    service = cluster.service("pair", a, cluster.b)
+    states = ThreeStates(service.proxy(), a, service.port)
+
+    began = time.monotonic()
+    with a.cut_off():
+        # As when the entry expires during a long cut.
+        cluster.app.host.ip(f"neigh flush to {a.address}")
+        states.send()
+        wait_for_resets(states.all, began)
+        hold("the server keeps its sessions", lambda: a.sessions(service.port) >= len(states.all), ARP_QUEUE_S)
 
     poll_equal("the server's sessions", lambda: a.sessions(service.port), 0)
     assert "in flight" not in a.received(service.port)

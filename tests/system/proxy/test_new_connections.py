@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from system.harness import concurrently, faults, hold, poll
+from system.harness import concurrently, faults, hold, poll, poll_equal
 from system.isolation.users import ORDINARY_UID, User, run_on
 
 from .callers import Connection, hold_open, wait_for_resets
@@ -66,24 +66,49 @@ def test_slow_only_instance_fails_no_connection(sandbox):
     assert response == "far hello"
 
 
-@pytest.mark.parametrize("waits_s", [pytest.param(0.1, marks=pytest.mark.release), 1])
-def test_request_of_a_caller_that_gave_up_is_never_delivered(cluster, waits_s):
+@pytest.mark.release
+def test_request_of_a_caller_that_gave_up_is_not_delivered_after_five_seconds(cluster):
     a = cluster.a
     service = cluster.service("only", a)
     proxy = service.proxy()
     drop_port(a, service)
-    impatient, patient = proxy.connect(), proxy.connect()
-    impatient.send("abandoned")
+    patient = proxy.connect()
     patient.send("awaited")
+    impatient = {wait_s: proxy.connect() for wait_s in (0, 1, 6)}
+    for wait_s, connection in impatient.items():
+        connection.send(f"abandoned after {wait_s} s")
 
-    hold_open({"impatient": impatient}, waits_s)
-    impatient.close()
+    for wait_s, connection in impatient.items():
+        hold_open({"patient": patient}, wait_s)
+        connection.close()
     faults.filter_input(a.host, [])
 
     assert patient.receive("awaited") == "a"
     poll("the attempts end", lambda: not cluster.app.sockets_to(service.port, "state", "syn-sent"))
     assert proxy.ask("last") == "a"
     assert a.received(service.port) == ["awaited", "last"]
+
+
+@pytest.mark.parametrize("closes_after_s", [0, pytest.param(0.5, marks=pytest.mark.release)])
+def test_bytes_of_a_caller_that_writes_and_closes_reach_the_next_instance_once(cluster, closes_after_s):
+    a, b = cluster.a, cluster.b
+    service = cluster.service("pair", a, b)
+    proxy = service.proxy()
+    drop_port(a, service)
+    # So many that some try the silent instance first.
+    connections = {f"event {number:02}": proxy.connect() for number in range(20)}
+
+    for line, connection in connections.items():
+        # Without a response, closing sends a FIN and not a reset.
+        connection.send(f"wait {line}")
+    hold_open(connections, closes_after_s)
+    for connection in connections.values():
+        connection.close()
+
+    expected = [f"wait {line}" for line in connections]
+    poll_equal("the requests on b", lambda: sorted(b.received(service.port)), expected)
+    assert cluster.app.sockets_to(service.port, "state", "syn-sent") == ""
+    assert a.received(service.port) == []
 
 
 def test_listener_beyond_loopback_reaches_other_instances_but_none_on_loopback(cluster):
