@@ -19,6 +19,8 @@ DEADLINE_S = 5
 FAILURE_DEADLINE_S = 15
 # How long to keep watching for stray writes after a deadline.
 WATCH_S = 3
+# The clients and idle sessions that hold a connection through the proxy.
+OPEN_THROUGH_PROXY = {"proxy", "proxy-url", "jdbc-kept", "proxy, idle", "proxy, in a transaction"}
 
 
 @pytest.fixture(scope="module")
@@ -41,7 +43,7 @@ def report(label, values, form="{:.1f} s"):
 
 
 @contextmanager
-def writes_stop(pools, cause, deadline_s=DEADLINE_S):
+def writes_stop(pools, cause, deadline_s=DEADLINE_S, spared=frozenset()):
     """The deadline runs from the beginning of the block. db-1 accepts writes throughout, as the neighbours show."""
     with pools.idle_sessions(NEIGHBOURS) as neighbours, pools.idle_sessions(POOLED):
         began = time.time()
@@ -50,7 +52,7 @@ def writes_stop(pools, cause, deadline_s=DEADLINE_S):
     time.sleep(WATCH_S)
     times = write_times(pools.first, began)
     report(f"{cause}: last write", {client: times.get(client, [0])[-1] for client in CLIENTS})
-    assert {client for client in times if times[client][-1] >= deadline_s} == neighbours
+    assert {client for client in times if times[client][-1] >= deadline_s} == neighbours | spared
     assert write_times(pools.second, began) == {}
 
 
@@ -61,6 +63,15 @@ def writes_resume(server, cause, deadline_s=DEADLINE_S):
     delays = wait_for_writes(server, began)
     report(f"{cause}: first write", delays)
     assert max(delays.values()) < deadline_s
+
+
+def kill_agent(host):
+    """The agent stays dead until its unit is started."""
+    override = "/run/systemd/system/shoal.service.d"
+    host.output(f"mkdir {override}; cat >{override}/dead.conf; systemctl daemon-reload", "[Service]\nRestart=no")
+    host.output("systemctl kill --signal=KILL shoal")
+    poll_slowly("the agent is dead", lambda: host.succeeds("systemctl is-failed shoal"))
+    host.output(f"rm -r {override}; systemctl daemon-reload")
 
 
 def rebuild(pools, host):
@@ -143,14 +154,29 @@ def test_conflict_stops_writes(pools):
     rebuild(pools, pools.second)
 
 
-def test_dead_agent_of_the_primary_stops_writes(pools):
-    override = "/run/systemd/system/shoal.service.d"
-    pools.first.output(f"mkdir {override}; cat >{override}/dead.conf; systemctl daemon-reload", "[Service]\nRestart=no")
-    with writes_stop(pools, "dead agent", FAILURE_DEADLINE_S):
-        pools.first.output("systemctl kill --signal=KILL shoal")
-    pools.first.output(f"rm -r {override}; systemctl daemon-reload")
+def test_dead_agent_of_the_primary_stops_all_writes_but_those_on_the_proxys_open_connections(pools):
+    with writes_stop(pools, "dead agent", FAILURE_DEADLINE_S, spared=OPEN_THROUGH_PROXY):
+        kill_agent(pools.first)
     with writes_resume(pools.first, "agent returns"):
         pools.first.output("systemctl start shoal")
+
+
+def test_promotion_ends_the_connections_that_outlived_the_old_primarys_agent(pools):
+    with pools.idle_sessions(NEIGHBOURS) as neighbours, pools.idle_sessions(POOLED):
+        kill_agent(pools.first)
+        poll_slowly("pg has no writer", lambda: not pools.app.succeeds("shoal resolve pg"))
+        began = time.time()
+        with writes_resume(pools.second, "dead agent and promotion"):
+            step("Switch over")[1].run(pools.second)
+        time.sleep(WATCH_S)
+    old, new = write_times(pools.first, began), write_times(pools.second, began)
+    report("dead agent and promotion: last write", {client: old.get(client, [0])[-1] for client in CLIENTS})
+    first_on_new = min(times[0] for times in new.values())
+    assert {client for client in old if old[client][-1] >= first_on_new + 1} == neighbours
+    pools.first.output("systemctl stop postgresql@15-main; systemctl start shoal")
+    poll_slowly("db-1 finds the writer", lambda: pools.first.succeeds("getent hosts pg.service.consul"))
+    rebuild(pools, pools.first)
+    switch_over(pools, pools.second, pools.first)
 
 
 def test_writes_follow_a_switchover(pools):
