@@ -327,11 +327,11 @@ fn documented_metrics_are_exposed() {
     // The pytest fixtures and the wheel have the same prefix as metrics.
     let source = source() + &read("clients/python/src/shoal/pytest_plugin.py") + &read("packaging/wheel.py");
     let metric = regex(r"\bshoal_[a-z0-9_]+\b");
-    // The variables of the Ansible role have the same prefix. Users add suffixes to three of them.
+    // The variables of the Ansible role have the same prefix. Users add suffixes to four of them.
     let role = ["roles/shoal/defaults/main.yml", "remove.yml", "evict.yml"]
         .map(|file| fs::read_to_string(root().join("packaging/ansible").join(file)).expect("is there"))
         .concat();
-    let suffixed = regex("^shoal_(settings|services|service_keys)_(db)?$");
+    let suffixed = regex("^shoal_(settings|services|service_keys|proxies)_(db|app)?$");
     let mut faults = Vec::new();
     for page in Page::all() {
         let named: BTreeSet<&str> = metric.find_iter(&page.text).map(|m| m.as_str()).collect();
