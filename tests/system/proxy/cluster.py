@@ -61,7 +61,7 @@ class Node:
     def disconnect(self, duration_ms: int | None = None) -> None:
         """Drops all of the host's packets. The kernel ends a timed cut, so a busy machine cannot lengthen it."""
         timeout = f"timeout {duration_ms}ms" if duration_ms else ""
-        self.host.sandbox.run("nft", f'add element bridge switch cut {{ "{self.host.uplink}" {timeout} }}')
+        self.host.sandbox.run("nft", f'create element bridge switch cut {{ "{self.host.uplink}" {timeout} }}')
 
     def reconnect(self) -> None:
         """Ends a cut that has no duration."""
@@ -249,6 +249,8 @@ class ThreeStates:
         waits = node.received(port).count("wait")
         self.waiting.send("wait")
         poll("the request arrives", lambda: node.received(port).count("wait") > waits)
+        # Until the server's delayed ACK, that connection would still have data in flight.
+        poll("the request is acknowledged", lambda: "unacked" not in proxy.node.sockets_to(port))
 
     def send(self) -> None:
         """Puts data in flight. Call it once the fault has begun."""

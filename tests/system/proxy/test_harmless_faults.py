@@ -74,9 +74,15 @@ def test_restart_crash_and_stop_of_an_agent_reset_nothing(cluster, name):
 
 
 @pytest.mark.release
-def test_pauses_of_two_seconds_reset_nothing(cluster, setting):
+@pytest.mark.parametrize("standing", ["returned", "drained"])
+def test_pauses_of_two_seconds_reset_nothing(cluster, setting, standing):
     pair = Pair(cluster)
     chance = random.Random(setting("seed", 1))
+    if standing == "drained":
+        # Lookups then exclude the server from the start, so only the length of its silence protects it.
+        cluster.a.agent.cli("maintenance", "on")
+        for service in pair.services:
+            service.wait_for(cluster.b)
 
     with in_use(pair.busy):
         for _ in range(setting("rounds", 10)):
@@ -84,23 +90,6 @@ def test_pauses_of_two_seconds_reset_nothing(cluster, setting):
             hold_open(pair.all, chance.uniform(0, 1.9))
             pair.send()
             # The next pause finds the timers of the agents and of the kernel in another phase.
-            hold_open(pair.all, chance.uniform(5, 7))
-            pair.assert_usable()
-
-
-@pytest.mark.release
-def test_pauses_of_two_seconds_reset_nothing_while_lookups_exclude_the_server(cluster, setting):
-    pair = Pair(cluster)
-    chance = random.Random(setting("seed", 1))
-    cluster.a.agent.cli("maintenance", "on")
-    for service in pair.services:
-        service.wait_for(cluster.b)
-
-    with in_use(pair.busy):
-        for _ in range(setting("rounds", 10)):
-            cluster.a.disconnect(2_000)
-            hold_open(pair.all, chance.uniform(0, 1.9))
-            pair.send()
             hold_open(pair.all, chance.uniform(5, 7))
             pair.assert_usable()
 
