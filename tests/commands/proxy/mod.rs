@@ -269,6 +269,15 @@ fn port_that_is_taken_or_belongs_to_a_local_instance_is_explained() {
 }
 
 #[test]
+fn unknown_cluster_is_named() {
+    let (place, agent) = start();
+
+    let proxy = Proxy::start(&place, &agent, &["--cluster", "mars"]);
+
+    proxy.log_with(r#"cannot look db up in the cluster "mars" yet"#);
+}
+
+#[test]
 fn proxy_stops_forwarding_while_a_local_instance_has_its_port() {
     let (place, agent) = start();
     register(&agent, 'a', serve('a'), json!({}));
@@ -279,6 +288,7 @@ fn proxy_stops_forwarding_while_a_local_instance_has_its_port() {
 
     proxy.log_with("its health check could reach another instance");
     assert_is_reset(&proxy.connect());
+    proxy.log_with("resetting new connections: cannot forward port");
     assert_eq!(ask(&open), Ok('a'));
     agent.put("/v1/agent/service/deregister/s", "");
     proxy.connect_to('a');

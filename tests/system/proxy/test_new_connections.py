@@ -35,7 +35,7 @@ def test_silent_instance_delays_a_connection_and_fails_none(cluster):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("duration_s", [2, 8])
+@pytest.mark.parametrize("duration_s", [2, 4])
 def test_briefly_cut_only_instance_fails_no_connection(cluster, duration_s):
     a = cluster.a
     service = cluster.service("only", a)
@@ -47,6 +47,18 @@ def test_briefly_cut_only_instance_fails_no_connection(cluster, duration_s):
 
     assert names == ["a"] * 5
     assert sorted(a.received(service.port)) == [f"request {number}" for number in range(5)]
+
+
+@pytest.mark.release
+def test_caller_of_a_dead_only_instance_is_reset_once_lookups_return_none(cluster):
+    proxy = cluster.service("only", cluster.a).proxy()
+
+    cluster.a.power_off()
+    began = time.monotonic()
+    connection = proxy.connect()
+    connection.send("request")
+
+    assert 5 <= wait_for_resets({"waiting": connection}, began)["waiting"] < 20
 
 
 @pytest.mark.release

@@ -23,6 +23,10 @@ pub(super) struct ClusterFlag {
 }
 
 impl ClusterFlag {
+    pub(super) fn name(&self) -> Option<&str> {
+        self.cluster.as_deref()
+    }
+
     pub(super) fn is_any(&self) -> bool {
         self.cluster.as_deref() == Some(ANY)
     }

@@ -80,6 +80,10 @@ pub(super) async fn proxy(args: ProxyFlags, output: &mut Output<'_>) -> Result<E
             }
         }
         Some(Err(error)) if is_lasting(&error) => return Err(error.into()),
+        // The link may still come, as after a reboot.
+        Some(Err(error @ Error::Api { .. })) if let Some(cluster) = args.elsewhere.name() => output.note(format_args!(
+            "cannot look {name} up in the cluster {cluster:?} yet: {error}; `shoal link` lists the linked clusters"
+        )),
         Some(Err(error)) => {
             output.note(format_args!("waiting for the agent, so {name} has no instance yet: {error}"))
         }

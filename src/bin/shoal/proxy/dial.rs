@@ -25,7 +25,7 @@ const NEXT_ATTEMPT_AFTER: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// Further tries wait for that pause too.
 const IMMEDIATE_TRIES_MAX: usize = 16;
-/// How long a caller waits while no attempt is under way, or after its FIN.
+/// How long a caller waits after its FIN, or while no instance that lookups return may still answer.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// A caller that sends only a FIN, and later than this, has given up waiting for a greeting. Its server would count an empty
 /// connection. Any bytes are delivered instead, because a caller that closes after them may believe that they have been sent.
@@ -147,6 +147,8 @@ pub(super) type AttemptRegistrar<'a> = &'a dyn Fn(&mut TcpStream, usize) -> io::
 pub(super) struct PendingDial {
     pub(super) caller: LinkEnd,
     accepted: Instant,
+    /// When it last waited for a silent instance that lookups return.
+    hoped_at: Instant,
     attempts: [Option<DialAttempt>; ATTEMPTS_MAX],
     tried: Vec<Endpoint>,
     /// The instance whose name is being resolved.
@@ -161,6 +163,7 @@ impl PendingDial {
         Self {
             caller,
             accepted: now,
+            hoped_at: now,
             attempts: Default::default(),
             tried: Vec::new(),
             unresolved: None,
@@ -242,8 +245,16 @@ impl PendingDial {
         while self.pending().all(|attempt| now >= attempt.began + NEXT_ATTEMPT_AFTER)
             && self.try_next(to, register, now)
         {}
-        let is_waiting = self.pending().next().is_some() && !self.caller.has_sent_fin();
-        if is_waiting || now < self.accepted + WAIT_MAX {
+        // An attempt that is refused soon gives no hope.
+        let is_hopeful = |attempt: &DialAttempt| {
+            now >= attempt.began + NEXT_ATTEMPT_AFTER
+                && to.routes.returns(&PeerAddress::of(&attempt.endpoint))
+        };
+        if self.pending().any(is_hopeful) {
+            self.hoped_at = now;
+        }
+        let waits_since = if self.caller.has_sent_fin() { self.accepted } else { self.hoped_at };
+        if now < waits_since + WAIT_MAX {
             return Ok(());
         }
         Err(match (self.failure.take(), &self.unresolved, self.pending().next()) {
@@ -253,7 +264,7 @@ impl PendingDial {
             (_, _, Some(attempt)) => format!("{} does not respond", attempt.target),
             (_, Some(endpoint), _) => format!("the name server does not respond for {}", endpoint.address),
             (Some(failure), ..) => failure,
-            (None, ..) => "lookups return no instance".to_owned(),
+            (None, ..) => to.routes.why_empty.clone(),
         })
     }
 

@@ -138,7 +138,7 @@ impl ServiceFollower {
             if self.service.tags.is_empty() { selected.clone() } else { self.ask((0, wait), &[]).await?.0 };
         self.obstacle = self.find_obstacle(&all);
         let routes = self.routes.next(&selected, &all);
-        self.routes = if self.obstacle.is_some() { routes.closed() } else { routes };
+        self.routes = if let Some(obstacle) = &self.obstacle { routes.closed(obstacle) } else { routes };
         (self.index, self.instances) = (index, all);
         Ok(true)
     }

@@ -71,6 +71,8 @@ pub(super) struct ServiceRoutes {
     pub(super) balancer: Balancer,
     standings: BTreeMap<PeerAddress, PeerStanding>,
     pub(super) writer: WriterRole,
+    /// For the log, if the balancer has no instance.
+    pub(super) why_empty: String,
 }
 
 impl ServiceRoutes {
@@ -80,6 +82,7 @@ impl ServiceRoutes {
             balancer: Balancer::fixed(service, &[]),
             standings: BTreeMap::new(),
             writer: WriterRole::NotApplicable,
+            why_empty: "no lookup has succeeded yet".to_owned(),
         }
     }
 
@@ -108,16 +111,30 @@ impl ServiceRoutes {
             Some(_) | None => WriterRole::NotApplicable,
         };
         let ranked = Vec::from_iter(selected.iter().filter(|ranked| ranked.weight.is_some()).cloned());
-        Self { balancer: self.balancer.with_instances(&ranked), standings, writer }
+        let why_empty = if writer == WriterRole::Conflict {
+            "several instances pass, so none is the single writer"
+        } else {
+            "lookups return no instance"
+        };
+        Self {
+            balancer: self.balancer.with_instances(&ranked),
+            standings,
+            writer,
+            why_empty: why_empty.to_owned(),
+        }
     }
 
     /// The same verdicts, but no instance to connect to.
-    pub(super) fn closed(self) -> Self {
-        Self { balancer: self.balancer.with_instances(&[]), ..self }
+    pub(super) fn closed(self, why: &str) -> Self {
+        Self { balancer: self.balancer.with_instances(&[]), why_empty: why.to_owned(), ..self }
     }
 
     pub(super) fn standing_of(&self, peer: &PeerAddress) -> PeerStanding {
         self.standings.get(peer).copied().unwrap_or(PeerStanding::Excluded)
+    }
+
+    pub(super) fn returns(&self, peer: &PeerAddress) -> bool {
+        matches!(self.standing_of(peer), PeerStanding::Returned | PeerStanding::Doubted)
     }
 
     /// Whether a connection that is still being opened may be used. It must not reach an instance that has been drained, or that
