@@ -1,9 +1,10 @@
 //! Random streams in both directions, with slow readers, half-closed connections and resets.
 
 use super::{Proxy, register, start};
-use crate::support::PATIENCE;
+use crate::support::{PATIENCE, poll};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
+use shoal::host::os::sock_diag::SocketDiag;
 use socket2::SockRef;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -176,5 +177,43 @@ fn last_words_of_a_server_come_before_its_reset() {
             (&received[..], end),
             (&b"too many clients"[..], Err(std::io::ErrorKind::ConnectionReset))
         );
+    }
+}
+
+/// A kernel sends such a reset by itself, when it gets a probe for a socket that was closed a minute ago.
+#[test]
+fn reset_after_a_fin_takes_nothing_from_a_reader_that_pauses() {
+    let (place, agent) = start();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    register(&agent, 'a', port, serde_json::json!({"OnAgentFailure": "critical"}));
+    let proxy = Proxy::start(&place, &agent, &[]);
+    let pair = || {
+        let (mut caller, (mut server, _)) = (proxy.connect(), listener.accept().unwrap());
+        server.write_all(b"!").and_then(|()| caller.read_exact(&mut [0])).unwrap();
+        [caller, server]
+    };
+    let (diag, sent) = (SocketDiag::open().unwrap(), vec![7; 500_000]);
+    let readers = [0, 1].map(|sender| {
+        let mut ends = pair();
+        ends.swap(0, sender);
+        let [mut sender, reader] = ends;
+        let addresses = (sender.local_addr().unwrap(), sender.peer_addr().unwrap());
+        sender.write_all(&sent).and_then(|()| sender.shutdown(Shutdown::Write)).unwrap();
+        let is_taken =
+            || diag.progress(addresses.0, addresses.1).unwrap().filter(|progress| progress.queued == 0);
+        poll(PATIENCE, is_taken).expect("the proxy takes the bytes and the FIN");
+        // The proxy has seen the FIN once it has served a later connection.
+        pair();
+        SockRef::from(&sender).set_linger(Some(Duration::ZERO)).unwrap();
+        reader
+    });
+
+    // Longer than the proxy waits for an end that is blocked in a write.
+    std::thread::sleep(Duration::from_secs(11));
+
+    for mut reader in readers {
+        let mut received = Vec::new();
+        assert_eq!(reader.read_to_end(&mut received).map_err(|error| error.kind()), Ok(sent.len()));
     }
 }

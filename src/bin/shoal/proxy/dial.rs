@@ -25,17 +25,19 @@ const NEXT_ATTEMPT_AFTER: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// Further tries wait for that pause too.
 const IMMEDIATE_TRIES_MAX: usize = 16;
+/// The tries that a waiting caller remembers.
+const TRIED_MAX: usize = 48;
 /// How long a caller waits after its FIN, or while no instance that lookups return may still answer.
 const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The longest wait in any case. A direct connection gives up after about as long.
+const SILENT_WAIT_MAX: Duration = Duration::from_mins(2);
 /// A caller that sends only a FIN, and later than this, has given up waiting for a greeting. Its server would count an empty
 /// connection. Any bytes are delivered instead, because a caller that closes after them may believe that they have been sent.
 const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(250);
 /// For how long the agent's last response says who the single writer is.
 const WRITER_KNOWN_FOR: Duration = Duration::from_secs(5);
-/// Older addresses of a name are refreshed in the background.
+/// For how long new connections share one lookup of a name.
 const ADDRESSES_FRESH_FOR: Duration = Duration::from_secs(1);
-/// Older ones are not used before they are refreshed.
-const ADDRESSES_USABLE_FOR: Duration = Duration::from_secs(10);
 
 /// What all new connections choose by.
 #[derive(Debug)]
@@ -100,24 +102,18 @@ impl Destinations {
 
     fn resolved(&mut self, name: &str, now: Instant) -> Option<Vec<IpAddr>> {
         let known = self.names.entry(name.to_owned()).or_default();
-        let is_younger = |age: Duration| known.at.is_some_and(|at| now < at + age);
-        let is_usable = is_younger(ADDRESSES_USABLE_FOR);
-        if !is_younger(ADDRESSES_FRESH_FOR) && !std::mem::replace(&mut known.is_asked, true) {
+        let is_fresh = known.at.is_some_and(|at| now < at + ADDRESSES_FRESH_FOR);
+        if !is_fresh && !std::mem::replace(&mut known.is_asked, true) {
             self.errands.send(Errand::Resolve(name.to_owned())).ok();
         }
-        is_usable.then(|| known.addresses.clone())
+        is_fresh.then(|| known.addresses.clone())
     }
 
-    /// A name server that fails leaves the last addresses in use.
+    /// A name that does not resolve loses its addresses, because it may have been a writer's.
     pub(super) fn set_addresses(&mut self, name: String, addresses: Vec<IpAddr>, now: Instant) {
-        self.names.retain(|_, known| {
-            known.is_asked || known.at.is_some_and(|at| now < at + Duration::from_hours(1))
-        });
-        let known = self.names.entry(name).or_default();
-        (known.at, known.is_asked) = (Some(now), false);
-        if !addresses.is_empty() {
-            known.addresses = addresses;
-        }
+        self.names
+            .retain(|_, known| known.is_asked || known.at.is_some_and(|at| now < at + ADDRESSES_FRESH_FOR));
+        self.names.insert(name, ResolvedName { addresses, at: Some(now), is_asked: false });
     }
 }
 
@@ -254,7 +250,7 @@ impl PendingDial {
             self.hoped_at = now;
         }
         let waits_since = if self.caller.has_sent_fin() { self.accepted } else { self.hoped_at };
-        if now < waits_since + WAIT_MAX {
+        if now < waits_since + WAIT_MAX && now < self.accepted + SILENT_WAIT_MAX {
             return Ok(());
         }
         Err(match (self.failure.take(), &self.unresolved, self.pending().next()) {
@@ -274,6 +270,9 @@ impl PendingDial {
 
     /// Returns whether it has tried an instance, so that another may be worth trying at once.
     fn try_next(&mut self, to: &mut Destinations, register: AttemptRegistrar<'_>, now: Instant) -> bool {
+        if self.tried.len() >= TRIED_MAX {
+            self.tried.truncate(IMMEDIATE_TRIES_MAX);
+        }
         let waited_for = self.unresolved.take();
         let is_still_wanted = |endpoint: &Endpoint| to.routes.admits(&PeerAddress::of(endpoint));
         let Some(endpoint) = waited_for.filter(is_still_wanted).or_else(|| to.choose(&self.tried, now))

@@ -5,7 +5,7 @@ use super::listener::is_of_this_host;
 use super::log::ProxyLog;
 use super::routes::{ServiceRoutes, WriterRole};
 use shoal::client::{Client, Error, Query, RankedInstance};
-use shoal_protocol::model::{SINGLE_WRITER_KEY, is_loopback};
+use shoal_protocol::model::is_loopback;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -136,8 +136,8 @@ impl ServiceFollower {
         }
         let all =
             if self.service.tags.is_empty() { selected.clone() } else { self.ask((0, wait), &[]).await?.0 };
-        self.obstacle = self.find_obstacle(&all);
         let routes = self.routes.next(&selected, &all);
+        self.obstacle = self.find_obstacle(&routes, &all);
         self.routes = if let Some(obstacle) = &self.obstacle { routes.closed(obstacle) } else { routes };
         (self.index, self.instances) = (index, all);
         Ok(true)
@@ -170,16 +170,11 @@ impl ServiceFollower {
         Ok((found, index))
     }
 
-    fn find_obstacle(&self, all: &[RankedInstance]) -> Option<String> {
+    fn find_obstacle(&self, routes: &ServiceRoutes, all: &[RankedInstance]) -> Option<String> {
         let (name, port) = (&self.service.name, self.listen_port);
-        // The previous release's agent does not say who the writer is.
-        let lacks_verdict = |ranked: &RankedInstance| {
-            ranked.verdict.is_none()
-                && ranked.instance.service.meta.get(SINGLE_WRITER_KEY).is_some_and(|value| value == "true")
-        };
-        if all.iter().any(lacks_verdict) {
+        if routes.writer == WriterRole::Unknown {
             return Some(format!(
-                "cannot forward to the single writer {name}, because the agent is older than this command ({}): restart the agent",
+                "cannot forward to the single writer {name}, because the agent is older than this command ({}): upgrade and restart the agent",
                 shoal::VERSION
             ));
         }

@@ -291,17 +291,16 @@ impl ForwardingLoop {
     fn pump(&mut self, number: usize, now: Instant) {
         let Some(ProxyConnection::Open(session, _)) = self.connections.get_mut(number) else { return };
         match session.link.pump(&mut self.buffer) {
-            LinkState::Busy if !self.busy.contains(&number) => self.busy.push(number),
-            LinkState::Draining if session.is_drained(self.diag.as_ref(), now) => self.close(number),
-            LinkState::Ended => {
-                // The reset that the caller's own has caused may be lost like any other.
-                if session.link.caller.is_broken && session.silence.has_begun() {
-                    self.errands.send(session.as_errand()).ok();
-                }
-                self.close(number);
-            }
-            LinkState::Waiting | LinkState::Busy | LinkState::Draining => {}
+            LinkState::Busy if !self.busy.contains(&number) => return self.busy.push(number),
+            LinkState::Draining if session.is_drained(self.diag.as_ref(), now) => {}
+            LinkState::Ended => {}
+            LinkState::Waiting | LinkState::Busy | LinkState::Draining => return,
         }
+        // The reset that the caller's own has caused may be lost like any other.
+        if session.link.caller.is_broken && session.silence.has_begun() {
+            self.errands.send(session.as_errand()).ok();
+        }
+        self.close(number);
     }
 
     fn close(&mut self, number: usize) {
@@ -346,9 +345,9 @@ impl ForwardingLoop {
                 ProxyConnection::Dialing(_) => dialing.push(number),
                 ProxyConnection::Open(session, _) if session.link.server.is_broken => draining.push(number),
                 ProxyConnection::Open(session, _) => {
+                    draining.extend(session.link.caller.is_broken.then_some(number));
                     session.watch_peer(self.diag.as_ref(), now);
-                    let cause =
-                        session.peer.verdict.get().reset_cause(&session.silence, number, self.patience, now);
+                    let cause = session.peer.reset_cause(&session.silence, number, self.patience, now);
                     doomed.extend(cause.map(|cause| (number, cause)));
                 }
                 ProxyConnection::Closed => {}

@@ -5,6 +5,9 @@
 //!
 //! A FIN is passed on as a FIN, and anything else as a reset. Both sockets have a linger time of zero until both sides have ended
 //! cleanly. Dropping a link therefore resets them and discards their queues, and so does the death of the process.
+//!
+//! A reset after a FIN takes nothing back. A kernel forgets a closed socket after a minute, and then answers a probe with a reset,
+//! although a slow reader may still have much to read.
 
 use mio::event::Event;
 use mio::net::TcpStream;
@@ -105,7 +108,7 @@ pub(super) enum LinkState {
     Waiting,
     /// Another turn.
     Busy,
-    /// The server has reset the connection. The caller is reset too once it has what came before, such as an error message.
+    /// One end is gone. The link ends once the other has what came before, such as an error message.
     Draining,
     /// It can be dropped.
     Ended,
@@ -122,11 +125,11 @@ impl ByteLink {
     pub(super) fn pump(&mut self, buffer: &mut [u8]) -> LinkState {
         let Self { caller, server } = self;
         let has_more = pump(caller, server, buffer) | pump(server, caller, buffer);
-        if caller.is_broken {
+        if caller.is_broken && (server.is_broken || !caller.is_complete) {
             // What the server has not got by now must not arrive later.
             return LinkState::Ended;
         }
-        if !server.is_broken && caller.is_exhausted && server.is_exhausted {
+        if !caller.is_broken && !server.is_broken && caller.is_exhausted && server.is_exhausted {
             for end in [caller, server] {
                 SockRef::from(&end.stream).set_linger(None).ok();
             }
@@ -136,15 +139,34 @@ impl ByteLink {
         pass_fin(server, caller);
         match () {
             () if has_more => LinkState::Busy,
-            () if server.is_broken => LinkState::Draining,
+            () if caller.is_broken || server.is_broken => LinkState::Draining,
             () => LinkState::Waiting,
         }
     }
 
-    /// The bytes for the caller that are not in its socket yet. `None` if there are none, and no more will come.
-    pub(super) fn backlog_for_caller(&self) -> Option<usize> {
-        let (bytes, written) = &self.caller.backlog;
-        (!self.server.is_exhausted).then_some(bytes.len() - written)
+    /// While the link is draining: the end that is gone, and the other.
+    const fn gone_and_left(&self) -> (&LinkEnd, &LinkEnd) {
+        if self.server.is_broken { (&self.server, &self.caller) } else { (&self.caller, &self.server) }
+    }
+
+    /// The socket of the end that is left, and the bytes that are not in it yet. `None` if there are none, and no more will come.
+    pub(super) fn remainder(&self) -> (&TcpStream, Option<usize>) {
+        let (gone, left) = self.gone_and_left();
+        (&left.stream, (!gone.is_exhausted).then_some(left.backlog.0.len() - left.backlog.1))
+    }
+
+    /// Whether the end that is left has sent bytes that nobody will take.
+    pub(super) fn has_undeliverable_bytes(&self) -> bool {
+        let (gone, left) = self.gone_and_left();
+        !gone.backlog.0.is_empty() || left.stream.peek(&mut [0]).is_ok_and(|count| count > 0)
+    }
+
+    /// Call it once the end that is left has everything. A complete stream then ends without a reset.
+    pub(super) fn finish_draining(&self) {
+        let (gone, left) = self.gone_and_left();
+        if gone.is_complete && !self.has_undeliverable_bytes() {
+            SockRef::from(&left.stream).set_linger(None).ok();
+        }
     }
 }
 

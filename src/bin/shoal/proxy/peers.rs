@@ -2,6 +2,7 @@
 
 use super::routes::{PeerAddress, ServiceRoutes};
 use super::rules::{PeerVerdict, ResetCause};
+use super::silence::PeerSilence;
 use shoal::client::Endpoint;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -59,6 +60,21 @@ impl ProxyPeer {
     /// kernel may only be waiting for its next retransmission.
     pub(super) fn has_returned_since(&self, at: Instant) -> bool {
         self.search.borrow().answers_since.is_some_and(|since| since > at)
+    }
+
+    /// Why the connection with this number should be reset. The idle connections of a pool notice a dead host last, and would make
+    /// the next request wait again. So they go with the first one that has proven the silence.
+    pub(super) fn reset_cause(
+        &self,
+        silence: &PeerSilence,
+        number: usize,
+        patience: Duration,
+        now: Instant,
+    ) -> Option<ResetCause> {
+        let shared = self.last_reset.get().filter(|(cause, at)| {
+            *cause == ResetCause::SilentAndExcluded && now < *at + ACCEPTED_FOR && silence.confirms_another()
+        });
+        self.verdict.get().reset_cause(silence, number, patience, now).or(shared.map(|(cause, _)| cause))
     }
 
     pub(super) fn begin_test(&self) {

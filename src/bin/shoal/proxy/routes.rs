@@ -1,6 +1,7 @@
 //! What the agent says about the service, reduced to what the proxy decides by.
 
 use shoal::client::{Balancer, Endpoint, RankedInstance};
+use shoal_protocol::model::SINGLE_WRITER_KEY;
 use shoal_types::{InstanceCause, Usability};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -62,7 +63,14 @@ pub(super) enum WriterRole {
     NotApplicable,
     Vacant,
     Conflict,
+    /// The agent is of the previous release, and does not say.
+    Unknown,
     HeldBy(PeerAddress),
+}
+
+fn is_unjudged_writer(ranked: &RankedInstance) -> bool {
+    ranked.verdict.is_none()
+        && ranked.instance.service.meta.get(SINGLE_WRITER_KEY).is_some_and(|value| value == "true")
 }
 
 /// One version of the service.
@@ -99,6 +107,7 @@ impl ServiceRoutes {
         let writer = match all.first() {
             // Only instances carry the option.
             None if self.writer != WriterRole::NotApplicable => WriterRole::Vacant,
+            _ if all.iter().any(is_unjudged_writer) => WriterRole::Unknown,
             Some(first) if first.single_writer => {
                 match all.iter().find(|ranked| ranked.verdict == Some(Usability::Usable)) {
                     Some(writer) => WriterRole::HeldBy(PeerAddress::of_instance(writer)),
@@ -142,7 +151,7 @@ impl ServiceRoutes {
     pub(super) fn admits(&self, peer: &PeerAddress) -> bool {
         match &self.writer {
             WriterRole::HeldBy(writer) => writer == peer,
-            WriterRole::Vacant | WriterRole::Conflict => false,
+            WriterRole::Vacant | WriterRole::Conflict | WriterRole::Unknown => false,
             WriterRole::NotApplicable => {
                 !matches!(self.standing_of(peer), PeerStanding::Standby | PeerStanding::Drained)
             }

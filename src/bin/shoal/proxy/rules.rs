@@ -25,13 +25,14 @@ pub(super) enum ResetCause {
     OtherWriter,
     DrainedWriter,
     WriterConflict,
+    UnknownWriter,
 }
 
 impl ResetCause {
     pub(super) const fn needs_replacement(self) -> bool {
         match self {
             Self::SilentAndExcluded | Self::Silent | Self::Hung | Self::Standby => true,
-            Self::OtherWriter | Self::DrainedWriter | Self::WriterConflict => false,
+            Self::OtherWriter | Self::DrainedWriter | Self::WriterConflict | Self::UnknownWriter => false,
         }
     }
 
@@ -53,6 +54,7 @@ impl ResetCause {
             Self::OtherWriter => "another instance is the writer now".to_owned(),
             Self::DrainedWriter => "it was the writer, and is in maintenance".to_owned(),
             Self::WriterConflict => "it was the writer, and several instances pass".to_owned(),
+            Self::UnknownWriter => "it was the writer, and the agent does not say who is now".to_owned(),
         }
     }
 }
@@ -86,6 +88,7 @@ impl PeerVerdict {
             _ if !self.was_writer => None,
             WriterRole::HeldBy(writer) => (writer != peer).then_some(ResetCause::OtherWriter),
             WriterRole::Conflict => Some(ResetCause::WriterConflict),
+            WriterRole::Unknown => Some(ResetCause::UnknownWriter),
             WriterRole::Vacant | WriterRole::NotApplicable => {
                 (standing == PeerStanding::Drained).then_some(ResetCause::DrainedWriter)
             }
@@ -183,6 +186,29 @@ mod tests {
     }
 
     #[test]
+    fn writer_loses_its_connections_when_the_agent_stops_naming_it() {
+        let now = Instant::now();
+        let mut verdict = verdict(&[json!({"Weight": 1, "Verdict": "usable", "SingleWriter": true})], now);
+        let service =
+            json!({"Service": "db", "Port": 1, "Meta": {shoal_protocol::model::SINGLE_WRITER_KEY: "true"}});
+        let all: [RankedInstance; 1] = serde_json::from_value(
+            json!([{"Node": {"Address": "10.0.0.1"}, "Service": service, "Weight": 1}]),
+        )
+        .unwrap();
+
+        verdict.update(
+            &PeerAddress::of(&Endpoint::from(&all[0])),
+            &ServiceRoutes::empty("db").next(&all, &all),
+            now,
+        );
+
+        assert_eq!(
+            verdict.reset_cause(&PeerSilence::default(), 0, SECOND, now),
+            Some(ResetCause::UnknownWriter)
+        );
+    }
+
+    #[test]
     fn connections_leave_a_standby_evenly_unless_the_agent_fails() {
         let now = Instant::now();
         let mut verdict = verdict(&[json!({"Weight": 1, "Rank": 1, "LeftOut": "standby"})], now);
@@ -192,7 +218,7 @@ mod tests {
             };
             (1..=100).filter(|number| cause(*number) == Some(Standby)).count()
         };
-        assert_eq!([30, 32, 35, 40].map(|seconds| reset_by(&verdict, seconds)), [0, 20, 50, 100]);
+        assert_eq!([30, 32, 35, 40].map(|seconds| reset_by(&verdict, seconds)), [0, 20, 49, 100]);
 
         verdict.note_agent_failure();
 

@@ -21,8 +21,10 @@ const CALM_IDLE: Duration = Duration::from_secs(5);
 const ALERT_IDLE: Duration = Duration::from_secs(1);
 /// A shorter connection needs no probes, which saves their system calls.
 const PROBED_FROM_AGE: Duration = Duration::from_millis(500);
-/// After a server's reset, a caller that takes no byte for this long loses the rest. It may be blocked in a write.
+/// An end that writes to one that is gone, and takes no byte for this long, loses the rest. It may be blocked in that write.
 const DRAIN_STALL_MAX: Duration = Duration::from_secs(10);
+/// The bytes of a caller that is gone wait this long for a silent server, much as those of a closed socket do.
+const ORPHAN_SILENCE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct ProxySession {
@@ -33,10 +35,10 @@ pub(super) struct ProxySession {
     addresses: (SocketAddr, SocketAddr),
     /// The idle time that the socket has.
     probed_after: Option<Duration>,
-    /// The last sample, or else the start. While the caller is drained, its last progress.
+    /// The last sample, or else the start.
     sampled_at: Instant,
-    /// What was left for the caller then.
-    undelivered: Option<(usize, u32)>,
+    /// While the link is draining: how many bytes are undelivered, and since when that blocks a writer.
+    stall: Option<(usize, Instant)>,
 }
 
 impl ProxySession {
@@ -53,7 +55,7 @@ impl ProxySession {
             addresses,
             probed_after: None,
             sampled_at: now,
-            undelivered: None,
+            stall: None,
         }
     }
 
@@ -79,17 +81,20 @@ impl ProxySession {
         (self.sampled_at, server.is_awaited) = (now, false);
     }
 
-    /// Whether the caller has all that the server sent before its reset, or takes no more.
+    /// Whether the end that is left has all that the other has sent, or takes no more.
     pub(super) fn is_drained(&mut self, diag: Option<&SocketDiag>, now: Instant) -> bool {
-        let stream = &self.link.caller.stream;
+        let (stream, backlog) = self.link.remainder();
         let queued =
             || Some(diag?.progress(stream.local_addr().ok()?, stream.peer_addr().ok()?).ok()??.queued);
-        let (backlog, queued) = (self.link.backlog_for_caller(), queued().unwrap_or(0));
-        let left = Some((backlog.unwrap_or(0), queued));
-        if std::mem::replace(&mut self.undelivered, left) != left {
-            self.sampled_at = now;
+        let undelivered = backlog.unwrap_or(0) + queued().unwrap_or(0) as usize;
+        if backlog.is_none() && undelivered == 0 {
+            self.link.finish_draining();
+            return true;
         }
-        (backlog.is_none() && queued == 0) || now >= self.sampled_at + DRAIN_STALL_MAX
+        let stall = self.stall.filter(|(before, _)| *before == undelivered).unwrap_or((undelivered, now));
+        self.stall = self.link.has_undeliverable_bytes().then_some(stall);
+        now >= stall.1 + DRAIN_STALL_MAX
+            || (self.link.caller.is_broken && self.silence.has_lasted(ORPHAN_SILENCE_MAX))
     }
 
     pub(super) const fn server(&self) -> SocketAddr {

@@ -60,6 +60,11 @@ impl PeerSilence {
         self.unanswered > 0
     }
 
+    /// Whether it has lasted long enough to share in what another connection to the same peer has proven.
+    pub(super) fn confirms_another(&self) -> bool {
+        self.length >= PROBE_INTERVAL
+    }
+
     /// How long ago the latest transmission was sent that is known to be unanswered.
     pub(super) fn age_of_proof(&self) -> Duration {
         self.length - self.proven

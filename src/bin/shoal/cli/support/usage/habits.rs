@@ -71,7 +71,7 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
         "`shoal keygen FILE` creates a secret for [tokens] in the agent's configuration, and [access] grants rights (docs/access.md)",
     ),
     (
-        "connect intention mesh envoy proxy",
+        "connect intention mesh envoy",
         "Shoal has no service mesh; `shoal xds --help` configures gRPC clients, and docs/xds.md covers Envoy",
     ),
     ("datacenters clusters peering federation links", "`shoal link` lists the linked clusters"),
