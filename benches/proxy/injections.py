@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 
 from cluster import Cluster
 from libraries import PORTS
@@ -33,10 +34,19 @@ class Fault:
         return 60 if self.is_lasting else 25
 
 
+def _pids(host: Host) -> list[int]:
+    return [int(pid) for pid in host.sandbox.run("ip", "netns", "pids", host.name).split()]
+
+
+def has_running_process(host: Host) -> bool:
+    """Whether any process on the host is neither stopped nor dead."""
+    return any("State:\tT" not in Path(f"/proc/{pid}/status").read_text() for pid in _pids(host))
+
+
 def _signal_all(host: Host, how: signal.Signals) -> None:
-    for pid in host.sandbox.run("ip", "netns", "pids", host.name).split():
+    for pid in _pids(host):
         with suppress(ProcessLookupError):
-            os.kill(int(pid), how)
+            os.kill(pid, how)
 
 
 def _cut_power(cluster: Cluster) -> None:

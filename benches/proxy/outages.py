@@ -20,7 +20,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests"))
 
 from cluster import WORKERS, CallerEvent, Cluster, Route
-from injections import FAULTS, Fault
+from injections import FAULTS, Fault, has_running_process
 from libraries import LIBRARIES, Installation, Library, install
 
 from system.harness import Sandbox, isolate
@@ -91,7 +91,10 @@ def run_trial(sandbox: Sandbox, installation: Installation, fault: Fault) -> Tri
     time.sleep(max(0, start + fault.watch_s - time.time()))
     end = time.time()
     after = {route: cluster.connections(route) for route in Route}
-    (sandbox.home / "trial.log").write_text(f"{fault.label}: from {start:.3f} to {end:.3f}\n")
+    survivors = [f"survived: {connection}\n" for route in Route for connection in before[route] & after[route]]
+    (sandbox.home / "trial.log").write_text(f"{fault.label}: from {start:.3f} to {end:.3f}\n" + "".join(survivors))
+    # Job control can continue stopped processes, for example when the shell that started the benchmark exits.
+    assert not (fault.is_lasting and has_running_process(cluster.victim)), "the fault ended before the trial did"
 
     events = defaultdict(list)
     for event in cluster.events():
