@@ -188,7 +188,7 @@ def test_connections_stay_until_the_replacement_accepts(cluster):
     faults.filter_input(b.host, [])
     wait_for_resets(states.all, began)
     assert proxy.ask() == "b"
-    assert len(proxy.failovers()) == 1
+    proxy.assert_one_failover(".* takes over")
 
 
 @pytest.mark.release
