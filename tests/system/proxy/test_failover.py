@@ -219,4 +219,4 @@ def test_power_cut_in_a_cluster_of_two_hosts_resets_connections(cluster):
     wait_for_resets(states.all, began)
 
     assert proxy.ask() == "app"
-    assert len(proxy.failovers()) == 1
+    proxy.assert_one_failover(".* takes over")
