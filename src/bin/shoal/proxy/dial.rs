@@ -258,8 +258,8 @@ impl PendingDial {
                 "the agent does not respond, so the writer may have changed".to_owned()
             }
             (_, _, Some(attempt)) => format!("{} does not respond", attempt.target),
-            (_, Some(endpoint), _) => format!("the name server does not respond for {}", endpoint.address),
             (Some(failure), ..) => failure,
+            (None, Some(endpoint), _) => format!("the name server does not respond for {}", endpoint.address),
             (None, ..) => to.routes.why_empty.clone(),
         })
     }

@@ -2,7 +2,7 @@
 
 use super::dial::{ATTEMPTS_MAX, Destinations, DialedServer, PendingDial};
 use super::errands::{Errand, ErrandSender, ReplacementTest};
-use super::link::{ByteLink, LinkEnd, LinkState};
+use super::link::{ByteLink, ByteLinkState, LinkEnd};
 use super::listener::ProxyListener;
 use super::log::ProxyLog;
 use super::peers::{ProxyPeer, ProxyPeers, ReplacementState};
@@ -291,10 +291,10 @@ impl ForwardingLoop {
     fn pump(&mut self, number: usize, now: Instant) {
         let Some(ProxyConnection::Open(session, _)) = self.connections.get_mut(number) else { return };
         match session.link.pump(&mut self.buffer) {
-            LinkState::Busy if !self.busy.contains(&number) => return self.busy.push(number),
-            LinkState::Draining if session.is_drained(self.diag.as_ref(), now) => {}
-            LinkState::Ended => {}
-            LinkState::Waiting | LinkState::Busy | LinkState::Draining => return,
+            ByteLinkState::Busy if !self.busy.contains(&number) => return self.busy.push(number),
+            ByteLinkState::Draining if session.is_drained(self.diag.as_ref(), now) => {}
+            ByteLinkState::Ended => {}
+            ByteLinkState::Waiting | ByteLinkState::Busy | ByteLinkState::Draining => return,
         }
         // The reset that the caller's own has caused may be lost like any other.
         if session.link.caller.is_broken && session.silence.has_begun() {

@@ -103,7 +103,7 @@ impl LinkEnd {
 
 /// What a link needs next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LinkState {
+pub(super) enum ByteLinkState {
     /// An event of one of its sockets.
     Waiting,
     /// Another turn.
@@ -122,25 +122,25 @@ pub(super) struct ByteLink {
 
 impl ByteLink {
     /// Moves what can be moved without waiting.
-    pub(super) fn pump(&mut self, buffer: &mut [u8]) -> LinkState {
+    pub(super) fn pump(&mut self, buffer: &mut [u8]) -> ByteLinkState {
         let Self { caller, server } = self;
         let has_more = pump(caller, server, buffer) | pump(server, caller, buffer);
         if caller.is_broken && (server.is_broken || !caller.is_complete) {
             // What the server has not got by now must not arrive later.
-            return LinkState::Ended;
+            return ByteLinkState::Ended;
         }
         if !caller.is_broken && !server.is_broken && caller.is_exhausted && server.is_exhausted {
             for end in [caller, server] {
                 SockRef::from(&end.stream).set_linger(None).ok();
             }
-            return LinkState::Ended;
+            return ByteLinkState::Ended;
         }
         pass_fin(caller, server);
         pass_fin(server, caller);
         match () {
-            () if has_more => LinkState::Busy,
-            () if caller.is_broken || server.is_broken => LinkState::Draining,
-            () => LinkState::Waiting,
+            () if has_more => ByteLinkState::Busy,
+            () if caller.is_broken || server.is_broken => ByteLinkState::Draining,
+            () => ByteLinkState::Waiting,
         }
     }
 

@@ -3,7 +3,7 @@
 pub(super) mod remote_drain;
 mod target;
 
-use self::target::MaintenanceTarget;
+use self::target::MaintenanceScope;
 use super::Exit;
 use super::register::{print_warning, unknown_instance};
 use super::support::args::Common;
@@ -105,7 +105,7 @@ pub(super) async fn maintenance(args: Maintenance, output: &mut Output<'_>) -> R
         output.done("this node is in maintenance")?;
         return Ok(Exit::Done);
     };
-    let target = MaintenanceTarget::local(&client, word, args.all_instances).await?;
+    let target = MaintenanceScope::local(&client, word, args.all_instances).await?;
     for id in target.ids() {
         match client.service_maintenance(id, on, &args.reason).await {
             Err(error) if error.is_unknown() => return Err(unknown_instance(&client, id, true).await?),
@@ -131,14 +131,14 @@ pub(super) async fn maintenance(args: Maintenance, output: &mut Output<'_>) -> R
 /// Confirms the end of the maintenance of `target`, or of the node, and says what stays in maintenance.
 async fn report_end(
     client: &Client,
-    target: Option<&MaintenanceTarget>,
+    target: Option<&MaintenanceScope>,
     output: &mut Output<'_>,
 ) -> Result<Exit, CliFailure> {
     // A caller may have the right to end it without the right to read.
     let checks = client.local_checks().await.unwrap_or_default();
     let (drains, _) = remote_drains(client, None, target).await.unwrap_or_default();
     let mut exit = Exit::Done;
-    for what in target.map_or_else(|| vec!["this node"], MaintenanceTarget::ids) {
+    for what in target.map_or_else(|| vec!["this node"], MaintenanceScope::ids) {
         let stays = drains.iter().any(|drain| match target {
             Some(target) => target.is_covered_by(what, drain),
             None => drain.service.is_none(),
@@ -172,8 +172,8 @@ async fn report_end(
 
 async fn list(args: &Maintenance, client: &Client, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let target = match (&args.service, &args.node) {
-        (Some(word), Some(node)) => Some(MaintenanceTarget::on_node(client, word, node.as_str()).await?),
-        (Some(word), None) => Some(MaintenanceTarget::local(client, word, args.all_instances).await?),
+        (Some(word), Some(node)) => Some(MaintenanceScope::on_node(client, word, node.as_str()).await?),
+        (Some(word), None) => Some(MaintenanceScope::local(client, word, args.all_instances).await?),
         (None, _) => None,
     };
     let mut rows = if args.node.is_none() { in_maintenance(client).await? } else { Vec::new() };
@@ -216,7 +216,7 @@ async fn list(args: &Maintenance, client: &Client, output: &mut Output<'_>) -> R
 async fn remote_drains(
     client: &Client,
     node: Option<&NodeName>,
-    target: Option<&MaintenanceTarget>,
+    target: Option<&MaintenanceScope>,
 ) -> Result<(Vec<DrainReport>, Vec<DrainReport>), CliFailure> {
     let mut drains = remote_drain::fetch(client).await?;
     if drains.is_empty() {

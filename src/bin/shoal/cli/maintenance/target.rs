@@ -17,7 +17,7 @@ const COPY_PREFIX: &str = "consul:";
 
 /// What `--service` selects on one host.
 #[derive(Debug)]
-pub(super) struct MaintenanceTarget {
+pub(super) struct MaintenanceScope {
     /// The value of the flag.
     pub(super) word: String,
     /// The service names of the selected instances, by ID.
@@ -26,7 +26,7 @@ pub(super) struct MaintenanceTarget {
     pub(super) siblings: Vec<String>,
 }
 
-impl MaintenanceTarget {
+impl MaintenanceScope {
     /// Selects among this host's instances, including those whose maintenance has outlasted their holders.
     pub(super) async fn local(client: &Client, word: &str, all_instances: bool) -> Result<Self, Error> {
         let (registered, held) = (client.local_services().await, client.held_ids().await);
