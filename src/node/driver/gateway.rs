@@ -100,6 +100,10 @@ impl Gateway {
     /// Passes a datagram to its protocol. Returns whether that was `agent`.
     pub(super) fn deliver(&mut self, datagram: ReceivedDatagram, agent: &mut Agent, now: Instant) -> bool {
         let (from, bytes) = (datagram.from, &self.buffer[..datagram.length]);
+        // `shoal proxy` sends one to learn whether this socket is still open.
+        if bytes.is_empty() {
+            return false;
+        }
         if let Some(Ok(filter)) = &mut self.own_user
             && datagram::is_plain(bytes)
             && !filter.accepts(from, now)

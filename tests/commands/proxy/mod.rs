@@ -7,6 +7,7 @@ use crate::support::terminal::Running;
 use crate::support::{Agent, PATIENCE, Place, finish, poll, shoal};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
@@ -114,6 +115,39 @@ fn new_connections_follow_weights_pass_a_refusal_and_spare_the_standby() {
 
     let [a, b] = ['a', 'b'].map(|name| names.matches(name).count());
     assert!(a + b == 400 && (10..90).contains(&b), "{a} and {b}");
+}
+
+#[test]
+fn connections_that_belong_together_stay_on_one_instance_until_it_is_drained() {
+    let (place, agent) = start();
+    for name in ['a', 'b', 'c'] {
+        register(&agent, name, serve(name), json!({}));
+    }
+    let proxy = Proxy::start(&place, &agent, &["--placement", "together"]);
+    let names_of_a_pool = || {
+        let pool = [(); 20].map(|()| proxy.connect());
+        (BTreeSet::from_iter(pool.iter().map(|stream| ask(stream).unwrap())), pool)
+    };
+    let (first, _pool) = names_of_a_pool();
+    assert_eq!((first.len(), &names_of_a_pool().0), (1, &first));
+
+    agent.put(&format!("/v1/agent/service/maintenance/{}?enable=true", first.first().unwrap()), "");
+
+    let moved = poll(PATIENCE, || Some(names_of_a_pool().0).filter(|names| names.is_disjoint(&first)));
+    assert_eq!(moved.map(|names| names.len()), Some(1));
+}
+
+#[test]
+fn first_of_the_connections_that_belong_together_chooses_freely() {
+    let (place, agent) = start();
+    for name in ['a', 'b'] {
+        register(&agent, name, serve(name), json!({}));
+    }
+    let proxy = Proxy::start(&place, &agent, &["--placement", "together"]);
+
+    for name in ['a', 'b', 'a'] {
+        proxy.connect_to(name);
+    }
 }
 
 #[test]

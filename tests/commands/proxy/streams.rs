@@ -180,6 +180,74 @@ fn last_words_of_a_server_come_before_its_reset() {
     }
 }
 
+#[test]
+fn last_words_of_a_caller_come_before_its_reset() {
+    let (place, agent) = start();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    register(&agent, 'a', port, serde_json::json!({"OnAgentFailure": "critical"}));
+    let proxy = Proxy::start(&place, &agent, &[]);
+    for seed in shoal_testkit::seeds(0..40) {
+        let rng = &mut SmallRng::seed_from_u64(seed);
+        let (mut caller, sent) = (proxy.connect(), vec![7; rng.random_range(1..20_000)]);
+        let accepted = if rng.random() { Some(listener.accept().unwrap().0) } else { None };
+        match accepted.as_ref() {
+            // Closing with a response unread sends a reset too.
+            Some(mut server) => {
+                server.write_all(b"!").and_then(|()| caller.peek(&mut [0])).map(drop).unwrap()
+            }
+            None => SockRef::from(&caller).set_linger(Some(Duration::ZERO)).unwrap(),
+        }
+
+        caller.write_all(&sent).unwrap();
+        drop(caller);
+
+        listener.set_nonblocking(true).unwrap();
+        let mut server = accepted
+            .or_else(|| poll(PATIENCE, || Some(listener.accept().ok()?.0)))
+            .expect("the server is called");
+        listener.set_nonblocking(false).unwrap();
+        let mut received = Vec::new();
+        let end = server.read_to_end(&mut received).map_err(|error| error.kind());
+        assert_eq!(
+            (received.len(), end),
+            (sent.len(), Err(std::io::ErrorKind::ConnectionReset)),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn urgent_byte_stays_urgent_and_keeps_its_place() {
+    let (place, agent) = start();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    register(&agent, 'a', port, serde_json::json!({"OnAgentFailure": "critical"}));
+    let proxy = Proxy::start(&place, &agent, &[]);
+    for seed in shoal_testkit::seeds(0..100) {
+        let rng = &mut SmallRng::seed_from_u64(seed);
+        let mut ends = [proxy.connect(), listener.accept().unwrap().0];
+        ends.swap(0, rng.random_range(0..2));
+        let [mut sender, mut reader] = ends;
+        let [before, after] =
+            [1, 2].map(|byte| vec![byte; [0, 3, 70_000, 3_000_000][rng.random_range(0..4)]]);
+        // Only an urgent byte is skipped by a reader that does not take it inline.
+        let is_inline = rng.random();
+        SockRef::from(&reader).set_out_of_band_inline(is_inline).unwrap();
+        let expected = [&before[..], if is_inline { b"!" } else { b"" }, &after].concat();
+
+        let mut received = Vec::new();
+        std::thread::scope(|scope| {
+            scope.spawn(|| reader.read_to_end(&mut received).unwrap());
+            sender.write_all(&before).unwrap();
+            SockRef::from(&sender).send_out_of_band(b"!").unwrap();
+            sender.write_all(&after).and_then(|()| sender.shutdown(Shutdown::Write)).unwrap();
+        });
+
+        assert!(received == expected, "seed {seed}: {} bytes instead of {}", received.len(), expected.len());
+    }
+}
+
 /// A kernel sends such a reset by itself, when it gets a probe for a socket that was closed a minute ago.
 #[test]
 fn reset_after_a_fin_takes_nothing_from_a_reader_that_pauses() {

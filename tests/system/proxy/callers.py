@@ -17,7 +17,7 @@ SHOWN_MAX = 10
 
 
 class Connection:
-    """A connection with the kernel's defaults, like that of a program that has set no option."""
+    """A connection with the kernel's defaults, as in a program that sets no option."""
 
     def __init__(self, machine: Machine, address: str, port: int) -> None:
         with machine.inside():

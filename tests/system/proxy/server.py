@@ -2,7 +2,7 @@
 
 The arguments are the address and the port. It prints each line that it receives, so its log shows what was executed.
 A line that begins with `wait` gets no response. After `stall`, that connection is not read until SIGUSR1. `skip N`
-discards the next N bytes.
+discards the next N bytes. After `occupy`, no further connection is served.
 """
 
 import os
@@ -13,10 +13,13 @@ import threading
 from contextlib import suppress
 
 resumed = threading.Event()
+occupied = threading.Event()
 
 
 def serve(connection: socket.socket) -> None:
     """Serves one connection until it ends."""
+    if occupied.is_set():
+        threading.Event().wait()
     with connection, connection.makefile("rb") as reader, suppress(OSError):
         for line in reader:
             os.write(sys.stdout.fileno(), line)
@@ -25,6 +28,8 @@ def serve(connection: socket.socket) -> None:
                     continue
                 case [b"stall"]:
                     resumed.wait()
+                case [b"occupy"]:
+                    occupied.set()
                 case [b"skip", count]:
                     reader.read(int(count))
             connection.sendall(socket.gethostname().encode() + b" " + line)

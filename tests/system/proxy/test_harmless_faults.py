@@ -55,6 +55,22 @@ def test_crash_of_the_servers_agent_resets_nothing(cluster):
 
 
 @pytest.mark.release
+def test_server_that_accepts_nothing_is_not_reset_because_its_agent_has_crashed(cluster):
+    a = cluster.a
+    service = cluster.service("pair", a, cluster.b)
+    proxy = service.proxy()
+    connection = proxy.connect_to(a)
+    cluster.wait_until_probed()
+
+    assert connection.ask("occupy") == "a"
+    a.agent.kill()
+    poll("the port checks find it hung", lambda: "hung" in cluster.app.agent.text("GET", "/v1/health/service/pair?ranked"))
+    hold_open({"busy": connection}, 3)
+
+    assert (connection.ask(), proxy.ask(), proxy.failovers()) == ("a", "b", [])
+
+
+@pytest.mark.release
 @pytest.mark.parametrize("name", ["a", "app"])
 def test_restart_crash_and_stop_of_an_agent_reset_nothing(cluster, name):
     pair = Pair(cluster)

@@ -9,7 +9,7 @@ from system.harness import concurrently, faults, hold, poll, poll_equal
 from system.isolation.users import ORDINARY_UID, User, run_on
 
 from .callers import Connection, hold_open, wait_for_resets
-from .cluster import SERVER, ThreeStates, timed
+from .cluster import SERVER, Service, ThreeStates, timed
 
 
 def drop_port(node, service):
@@ -99,6 +99,20 @@ def test_request_of_a_caller_that_gave_up_is_not_delivered_after_five_seconds(cl
     poll("the attempts end", lambda: not cluster.app.sockets_to(service.port, "state", "syn-sent"))
     assert proxy.ask("last") == "a"
     assert a.received(service.port) == ["awaited", "last"]
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(("port", "instances"), [(3306, 1), (5432, 1), (6379, 2)])
+def test_only_connections_to_a_database_stay_together(cluster, port, instances):
+    service = Service(cluster, "db", port)
+    for node in (cluster.a, cluster.b):
+        service.add(node)
+    service.wait_for(cluster.a, cluster.b)
+    proxy = service.proxy()
+
+    pool = [proxy.connect() for _ in range(40)]
+
+    assert len({connection.ask() for connection in pool}) == instances
 
 
 @pytest.mark.parametrize("closes_after_s", [0, pytest.param(0.5, marks=pytest.mark.release)])

@@ -6,7 +6,9 @@ use super::support::args::{Common, duration_or_zero};
 use super::support::service_name;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use crate::proxy::{ProxiedService, ProxyListener, ServiceFollower, listen_address};
+use crate::proxy::{
+    ConnectionPlacement, ForwardingRules, ProxiedService, ProxyListener, ServiceFollower, listen_address,
+};
 use shoal::client::{Client, Error, LookupPurpose, RankedInstance};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -43,6 +45,10 @@ pub(crate) struct ProxyFlags {
     /// Wait this much longer before resetting a connection to a host that is silent or hangs, for long transactions
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = patience)]
     patience: Duration,
+
+    /// Where connections that are open at the same time go [default: together for instances on port 3306, 5432 or 6432, otherwise spread]
+    #[arg(long, value_name = "HOW")]
+    placement: Option<ConnectionPlacement>,
 
     #[command(flatten)]
     elsewhere: ClusterFlag,
@@ -99,7 +105,8 @@ pub(super) async fn proxy(args: ProxyFlags, output: &mut Output<'_>) -> Result<E
         output.done(format_args!("forwarding {address} to {name}")).and_then(|()| output.flush()).ok();
         sd_notify::notify(&[sd_notify::NotifyState::Ready]).ok();
     };
-    let stopped = crate::proxy::run(listener, follower, args.patience, on_start).await;
+    let rules = ForwardingRules { patience: args.patience, placement: args.placement };
+    let stopped = crate::proxy::run(listener, follower, rules, on_start).await;
     stopped.map_err(|error| CliFailure::no(format!("cannot forward {address}: {error}")))?;
     Ok(Exit::Done)
 }

@@ -6,6 +6,7 @@
 use super::errands::{Errand, ErrandSender};
 use super::link::{LinkEnd, prepare};
 use super::listener::objection;
+use super::placement::ConnectionPlacer;
 use super::routes::{PeerAddress, ServiceRoutes, WriterRole};
 use mio::event::Event;
 use mio::net::TcpStream;
@@ -27,13 +28,14 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 const IMMEDIATE_TRIES_MAX: usize = 16;
 /// The tries that a waiting caller remembers.
 const TRIED_MAX: usize = 48;
-/// How long a caller waits after its FIN, or while no instance that lookups return may still answer.
+/// How long a caller waits after its end, or while no instance that lookups return may still answer.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The longest wait in any case. A direct connection gives up after about as long.
 const SILENT_WAIT_MAX: Duration = Duration::from_mins(2);
-/// A caller that sends only a FIN, and later than this, has given up waiting for a greeting. Its server would count an empty
-/// connection. Any bytes are delivered instead, because a caller that closes after them may believe that they have been sent.
-const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(250);
+/// A caller that ends later than this has waited for something. With a reset, it has given up its request. With only a FIN, it has
+/// given up waiting for a greeting, and its server would count an empty connection. All other bytes are delivered, because a caller
+/// that closes after them may believe that they have been sent.
+const PROMPT_END_WITHIN: Duration = Duration::from_millis(250);
 /// For how long the agent's last response says who the single writer is.
 const WRITER_KNOWN_FOR: Duration = Duration::from_secs(5);
 /// For how long new connections share one lookup of a name.
@@ -44,6 +46,7 @@ const ADDRESSES_FRESH_FOR: Duration = Duration::from_secs(1);
 pub(super) struct Destinations {
     pub(super) routes: ServiceRoutes,
     pub(super) agent_heard: Instant,
+    pub(super) placer: ConnectionPlacer,
     own: SocketAddr,
     /// The instances whose address is a name.
     names: BTreeMap<String, ResolvedName>,
@@ -60,11 +63,12 @@ struct ResolvedName {
 impl Destinations {
     pub(super) const fn new(
         routes: ServiceRoutes,
+        placer: ConnectionPlacer,
         own: SocketAddr,
         errands: ErrandSender,
         now: Instant,
     ) -> Self {
-        Self { routes, agent_heard: now, own, names: BTreeMap::new(), errands }
+        Self { routes, agent_heard: now, placer, own, names: BTreeMap::new(), errands }
     }
 
     /// Whether the writer may have changed unnoticed.
@@ -76,7 +80,7 @@ impl Destinations {
         if self.lacks_agent(now) {
             return None;
         }
-        self.routes.balancer.choose_for_call(tried, false)
+        self.placer.kept_instance(tried).or_else(|| self.routes.balancer.choose_for_call(tried, false))
     }
 
     /// The addresses that the proxy may connect to, or why there is none. `None` while the name is being resolved.
@@ -170,11 +174,14 @@ impl PendingDial {
 
     /// Returns whether the caller still waits.
     pub(super) fn note_caller_event(&mut self, event: &Event, now: Instant) -> bool {
-        let is_late = !self.caller.has_sent_fin() && now > self.accepted + HALF_CLOSE_WITHIN;
+        let is_late = !self.caller.has_ended() && now > self.accepted + PROMPT_END_WITHIN;
         self.caller.note_event(event);
-        let gives_up =
-            is_late && self.caller.has_sent_fin() && matches!(self.caller.stream.peek(&mut [0]), Ok(0));
-        !self.caller.is_broken && !gives_up
+        let has_bytes = || self.caller.stream.peek(&mut [0]).is_ok_and(|count| count > 0);
+        if self.caller.is_broken {
+            !is_late && has_bytes()
+        } else {
+            !is_late || !self.caller.has_ended() || has_bytes()
+        }
     }
 
     /// Returns the server if the attempt has succeeded. Otherwise call [`Self::advance`].
@@ -249,7 +256,7 @@ impl PendingDial {
         if self.pending().any(is_hopeful) {
             self.hoped_at = now;
         }
-        let waits_since = if self.caller.has_sent_fin() { self.accepted } else { self.hoped_at };
+        let waits_since = if self.caller.has_ended() { self.accepted } else { self.hoped_at };
         if now < waits_since + WAIT_MAX && now < self.accepted + SILENT_WAIT_MAX {
             return Ok(());
         }
@@ -319,6 +326,7 @@ impl PendingDial {
             .unwrap_or(0);
         match connect(target).and_then(|mut stream| register(&mut stream, number).map(|()| stream)) {
             Ok(stream) => {
+                to.placer.note_attempt(&endpoint);
                 let is_avoided = to.routes.balancer.begin_try(&endpoint, NEXT_ATTEMPT_AFTER);
                 self.attempts[number] =
                     Some(DialAttempt { stream, endpoint, target, began: now, is_avoided });

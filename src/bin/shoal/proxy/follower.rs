@@ -1,6 +1,7 @@
 //! Follows the service at the agent, with blocking queries.
 
 use super::forwarder::{ForwarderInput, ForwarderInputs};
+use super::hangs::HungNodes;
 use super::listener::is_of_this_host;
 use super::log::ProxyLog;
 use super::routes::{ServiceRoutes, WriterRole};
@@ -39,6 +40,7 @@ pub(crate) struct ServiceFollower {
     /// 0 unless the last request has succeeded.
     index: u64,
     routes: ServiceRoutes,
+    hung: HungNodes,
     /// The instances with and without the wanted tags, each with the wanted port.
     instances: Vec<RankedInstance>,
     /// Why the proxy forwards nothing although the agent responds.
@@ -55,6 +57,7 @@ impl ServiceFollower {
             own_node: None,
             index: 0,
             routes,
+            hung: HungNodes::default(),
             instances: Vec::new(),
             obstacle: None,
         }
@@ -136,7 +139,8 @@ impl ServiceFollower {
         }
         let all =
             if self.service.tags.is_empty() { selected.clone() } else { self.ask((0, wait), &[]).await?.0 };
-        let routes = self.routes.next(&selected, &all);
+        self.hung.update(&selected, &self.client).await;
+        let routes = self.routes.next(&selected, &all, &self.hung);
         self.obstacle = self.find_obstacle(&routes, &all);
         self.routes = if let Some(obstacle) = &self.obstacle { routes.closed(obstacle) } else { routes };
         (self.index, self.instances) = (index, all);

@@ -6,9 +6,11 @@ use super::link::{ByteLink, ByteLinkState, LinkEnd};
 use super::listener::ProxyListener;
 use super::log::ProxyLog;
 use super::peers::{ProxyPeer, ProxyPeers, ReplacementState};
+use super::placement::{ConnectionPlacement, ConnectionPlacer};
 use super::routes::{PeerAddress, PeerStanding, ServiceRoutes};
 use super::rules::ResetCause;
 use super::session::{ProxySession, SWEEP_EVERY};
+use super::transfer::TransferSpace;
 use mio::event::Event;
 use mio::net::TcpListener;
 use mio::{Events, Interest, Poll, Token, Waker};
@@ -31,8 +33,6 @@ const INTEREST: Interest = cfg_select! {
     target_os = "linux" => Interest::READABLE.add(Interest::WRITABLE).add(Interest::PRIORITY),
     _ => Interest::READABLE.add(Interest::WRITABLE),
 };
-/// It is also the most that a direction keeps for a slow reader.
-const BUFFER_BYTES: usize = 256 << 10;
 const ACCEPTS_PER_TURN: usize = 64;
 /// Descriptors for the agent, name servers, tests and further attempts.
 const RESERVED_FILES: u64 = 32;
@@ -75,13 +75,22 @@ enum ProxyConnection {
     Closed,
 }
 
+/// What the operator has chosen.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ForwardingRules {
+    /// Lengthens the waits for a peer that is silent or hangs.
+    pub(crate) patience: Duration,
+    /// `None` lets the instance's port decide.
+    pub(crate) placement: Option<ConnectionPlacement>,
+}
+
 /// All that the forwarding thread needs.
 pub(super) struct Forwarder {
     poll: Poll,
     listener: ProxyListener,
     inputs: mpsc::Receiver<ForwarderInput>,
     routes: ServiceRoutes,
-    patience: Duration,
+    rules: ForwardingRules,
     errands: ErrandSender,
     log: ProxyLog,
 }
@@ -98,7 +107,7 @@ struct ForwardingLoop {
     closed: Vec<usize>,
     destinations: Destinations,
     peers: ProxyPeers,
-    buffer: Box<[u8]>,
+    space: TransferSpace,
     /// `None` where the kernel does not say what a peer has acknowledged.
     diag: Option<SocketDiag>,
     patience: Duration,
@@ -113,19 +122,19 @@ impl Forwarder {
     pub(super) fn new(
         mut listener: ProxyListener,
         routes: ServiceRoutes,
-        patience: Duration,
+        rules: ForwardingRules,
         errands: ErrandSender,
         log: ProxyLog,
     ) -> io::Result<(Self, ForwarderInputs)> {
         let (poll, (sender, inputs)) = (Poll::new()?, mpsc::channel());
         poll.registry().register(&mut listener.socket, LISTENER, Interest::READABLE)?;
         let waker = Arc::new(Waker::new(poll.registry(), INPUTS)?);
-        Ok((Self { poll, listener, inputs, routes, patience, errands, log }, ForwarderInputs(sender, waker)))
+        Ok((Self { poll, listener, inputs, routes, rules, errands, log }, ForwarderInputs(sender, waker)))
     }
 
     /// Returns once the proxy has stopped.
     pub(super) fn run(self) -> io::Result<()> {
-        let Self { poll, listener, inputs, routes, patience, errands, log } = self;
+        let Self { poll, listener, inputs, routes, rules, errands, log } = self;
         let (now, diag) = (Instant::now(), SocketDiag::open());
         if let Err(error) = &diag {
             log.line(format!(
@@ -140,11 +149,17 @@ impl Forwarder {
             connections_max: connections_max()?,
             busy: Vec::new(),
             closed: Vec::new(),
-            destinations: Destinations::new(routes, listener.address, errands.clone(), now),
+            destinations: Destinations::new(
+                routes,
+                ConnectionPlacer::new(rules.placement),
+                listener.address,
+                errands.clone(),
+                now,
+            ),
             peers: ProxyPeers::default(),
-            buffer: vec![0; BUFFER_BYTES].into(),
+            space: TransferSpace::new(),
             diag: diag.ok(),
-            patience,
+            patience: rules.patience,
             errands,
             log,
             complained_at: None,
@@ -224,6 +239,9 @@ impl ForwardingLoop {
             };
             match accepted.and_then(registered) {
                 Ok(stream) => {
+                    if self.connections.is_empty() {
+                        self.destinations.placer.note_idle();
+                    }
                     let dial = Box::new(PendingDial::new(LinkEnd::new(stream), now));
                     let number = self.connections.insert(ProxyConnection::Dialing(dial));
                     self.advance(number, now);
@@ -290,7 +308,7 @@ impl ForwardingLoop {
 
     fn pump(&mut self, number: usize, now: Instant) {
         let Some(ProxyConnection::Open(session, _)) = self.connections.get_mut(number) else { return };
-        match session.link.pump(&mut self.buffer) {
+        match session.link.pump(&mut self.space) {
             ByteLinkState::Busy if !self.busy.contains(&number) => return self.busy.push(number),
             ByteLinkState::Draining if session.is_drained(self.diag.as_ref(), now) => {}
             ByteLinkState::Ended => {}
@@ -313,6 +331,7 @@ impl ForwardingLoop {
             ForwarderInput::AgentResponded(None) => return self.destinations.agent_heard = now,
             ForwarderInput::AgentResponded(Some(routes)) => {
                 self.peers.edit_verdicts(|peer, verdict| verdict.update(peer, &routes, now));
+                self.destinations.placer.note_routes(&routes);
                 (self.destinations.routes, self.destinations.agent_heard) = (*routes, now);
             }
             ForwarderInput::AgentFailed => {
@@ -382,6 +401,7 @@ impl ForwardingLoop {
         self.close(number);
         if cause == ResetCause::Silent {
             self.destinations.routes.balancer.note_failure(&peer.endpoint);
+            self.destinations.placer.release(&peer.address);
         }
         if cause != ResetCause::Standby {
             self.errands.send(errand).ok();

@@ -1,6 +1,6 @@
 //! Moves the bytes of one connection in both directions, and passes on how each side ends.
 //!
-//! All connections share one buffer. A direction keeps only what its reader did not take, and reads nothing more until that is
+//! All connections share one [`TransferSpace`]. A direction keeps only what its reader did not take, and reads nothing more until that is
 //! written. So an idle connection needs no buffer at all.
 //!
 //! A FIN is passed on as a FIN, and anything else as a reset. Both sockets have a linger time of zero until both sides have ended
@@ -9,11 +9,14 @@
 //! A reset after a FIN takes nothing back. A kernel forgets a closed socket after a minute, and then answers a probe with a reset,
 //! although a slow reader may still have much to read.
 
+use super::transfer::TransferSpace;
 use mio::event::Event;
 use mio::net::TcpStream;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use socket2::{SockRef, Socket};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::Shutdown;
+use std::os::fd::AsFd as _;
 use std::time::Duration;
 
 /// The reads of one direction before other connections get their turn.
@@ -23,6 +26,8 @@ const READS_PER_TURN: usize = 4;
 pub(super) fn prepare(socket: &Socket) -> io::Result<()> {
     // The programs at both ends have already decided what to send together.
     socket.set_tcp_nodelay(true)?;
+    // Otherwise a read skips an urgent byte.
+    socket.set_out_of_band_inline(true)?;
     socket.set_linger(Some(Duration::ZERO))
 }
 
@@ -32,7 +37,13 @@ pub(super) struct LinkEnd {
     pub(super) stream: TcpStream,
     /// What is still to be written to it, and how much of that has been.
     backlog: (Box<[u8]>, usize),
+    /// The first byte of the backlog is to be sent as urgent data.
+    is_backlog_urgent: bool,
     is_readable: bool,
+    /// Its last read was large.
+    is_spliced: bool,
+    /// It may have sent urgent data that is not read yet.
+    has_urgent_byte: bool,
     /// Something other than plain data has arrived, so a short read does not show that nothing is left.
     needs_full_read: bool,
     /// Its FIN has arrived before any error, so what it has sent is complete.
@@ -51,7 +62,10 @@ impl LinkEnd {
         Self {
             stream,
             backlog: Default::default(),
+            is_backlog_urgent: false,
             is_readable: false,
+            is_spliced: false,
+            has_urgent_byte: false,
             needs_full_read: false,
             is_complete: false,
             is_exhausted: false,
@@ -64,17 +78,43 @@ impl LinkEnd {
     pub(super) fn note_event(&mut self, event: &Event) {
         self.is_broken |= event.is_error();
         self.is_complete |= event.is_read_closed() && !self.is_broken;
+        self.has_urgent_byte |= event.is_priority();
         self.needs_full_read |= event.is_read_closed() || event.is_error() || event.is_priority();
         self.is_readable |= event.is_readable() || self.needs_full_read;
     }
 
-    pub(super) const fn has_sent_fin(&self) -> bool {
-        self.is_complete
+    /// Whether it has sent a FIN or a reset.
+    pub(super) const fn has_ended(&self) -> bool {
+        self.is_complete || self.is_broken
+    }
+
+    /// Whether it has sent a reset without a FIN before it.
+    pub(super) const fn has_aborted(&self) -> bool {
+        self.is_broken && !self.is_complete
+    }
+
+    /// Also returns whether the first byte is urgent. No other can be, because a read stops before an urgent byte.
+    fn read(&mut self, buffer: &mut [u8]) -> (io::Result<usize>, bool) {
+        let was_pending = self.has_urgent_byte && self.is_urgent_byte_pending();
+        let result = self.stream.read(buffer);
+        self.has_urgent_byte = was_pending && self.is_urgent_byte_pending();
+        (result, was_pending && !self.has_urgent_byte)
+    }
+
+    fn is_urgent_byte_pending(&self) -> bool {
+        let mut polled = [PollFd::new(self.stream.as_fd(), PollFlags::POLLPRI)];
+        poll(&mut polled, PollTimeout::ZERO).is_ok()
+            && polled[0].revents().is_some_and(|events| events.contains(PollFlags::POLLPRI))
     }
 
     /// Returns how many bytes the socket took.
     fn write(&mut self, bytes: &[u8]) -> usize {
-        match self.stream.write(bytes) {
+        let result = self.stream.write(bytes);
+        self.note_write(result)
+    }
+
+    fn note_write(&mut self, result: io::Result<usize>) -> usize {
+        match result {
             Ok(count) => {
                 self.is_awaited = true;
                 count
@@ -91,7 +131,11 @@ impl LinkEnd {
     /// Returns whether the backlog is empty now.
     fn flush(&mut self) -> bool {
         let (bytes, mut written) = std::mem::take(&mut self.backlog);
-        if written < bytes.len() {
+        if self.is_backlog_urgent {
+            written = self.note_write(SockRef::from(&self.stream).send_out_of_band(&bytes[..1]));
+            self.is_backlog_urgent = written == 0;
+        }
+        if written < bytes.len() && !self.is_backlog_urgent {
             written += self.write(&bytes[written..]);
         }
         if written < bytes.len() {
@@ -122,11 +166,10 @@ pub(super) struct ByteLink {
 
 impl ByteLink {
     /// Moves what can be moved without waiting.
-    pub(super) fn pump(&mut self, buffer: &mut [u8]) -> ByteLinkState {
+    pub(super) fn pump(&mut self, space: &mut TransferSpace) -> ByteLinkState {
         let Self { caller, server } = self;
-        let has_more = pump(caller, server, buffer) | pump(server, caller, buffer);
-        if caller.is_broken && (server.is_broken || !caller.is_complete) {
-            // What the server has not got by now must not arrive later.
+        let has_more = pump(caller, server, space) | pump(server, caller, space);
+        if caller.is_broken && server.is_broken {
             return ByteLinkState::Ended;
         }
         if !caller.is_broken && !server.is_broken && caller.is_exhausted && server.is_exhausted {
@@ -171,24 +214,47 @@ impl ByteLink {
 }
 
 /// Returns whether there may be more to move at once.
-fn pump(from: &mut LinkEnd, to: &mut LinkEnd, buffer: &mut [u8]) -> bool {
+fn pump(from: &mut LinkEnd, to: &mut LinkEnd, space: &mut TransferSpace) -> bool {
     for _ in 0..READS_PER_TURN {
         if to.is_broken || !to.flush() || !from.is_readable || from.is_exhausted {
             return false;
         }
-        match from.stream.read(buffer) {
-            Ok(0) => (from.is_exhausted, from.is_complete) = (true, from.is_complete || !from.is_broken),
-            Ok(count) => {
-                (from.is_readable, from.is_awaited) = (count == buffer.len() || from.needs_full_read, false);
-                let written = to.write(&buffer[..count]);
-                if written < count {
-                    to.backlog = (buffer[written..count].into(), 0);
-                    return false;
-                }
+        let is_spliced = from.is_spliced && !from.needs_full_read;
+        let (result, is_urgent) =
+            if is_spliced { (space.fill_pipe(&from.stream), false) } else { from.read(&mut space.buffer) };
+        let count = match result {
+            Ok(count @ 1..) => count,
+            // An urgent byte before a FIN looks like the end too.
+            Ok(0) if is_spliced => {
+                from.needs_full_read = true;
+                continue;
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => from.is_readable = false,
-            Err(_) => (from.is_exhausted, from.is_broken) = (true, true),
-        }
+            Ok(0) => {
+                (from.is_exhausted, from.is_complete) = (true, from.is_complete || !from.is_broken);
+                continue;
+            }
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                from.is_readable = false;
+                continue;
+            }
+            // Bytes can be left behind an urgent one, so only a plain read shows the end.
+            Err(_) => {
+                (from.is_exhausted, from.is_broken, from.needs_full_read) = (!is_spliced, true, true);
+                continue;
+            }
+        };
+        from.is_readable = is_spliced || count == space.buffer.len() || from.needs_full_read;
+        from.is_spliced = space.splices_after(count);
+        from.is_awaited = false;
+        let rest = if is_spliced {
+            let (result, rest) = space.empty_pipe(&to.stream, count);
+            to.note_write(result);
+            rest
+        } else {
+            let written = if is_urgent { 0 } else { to.write(&space.buffer[..count]) };
+            space.buffer[written..count].into()
+        };
+        (to.backlog, to.is_backlog_urgent) = ((rest, 0), is_urgent);
     }
     true
 }

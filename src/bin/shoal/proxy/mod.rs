@@ -6,25 +6,30 @@
 //!
 //! | thread | does | in |
 //! |---|---|---|
-//! | the forwarder | everything about connections; it never waits | [`forwarder`], [`dial`], [`session`], [`link`], [`peers`] |
-//! | the caller's | everything that can wait: the agent, name servers, tests of replacements | [`follower`], [`errands`] |
+//! | the forwarder | everything about connections; it never waits | [`forwarder`], [`dial`], [`placement`], [`session`], [`link`], [`peers`] |
+//! | the caller's | everything that can wait: the agent, name servers, tests of replacements | [`follower`], [`hangs`], [`errands`] |
 //! | the log | standard error, which can block | [`log`] |
 
 mod dial;
 mod errands;
 mod follower;
 mod forwarder;
+mod hangs;
 mod link;
 mod listener;
 mod log;
 mod peers;
+mod placement;
 mod routes;
 mod rules;
 mod session;
 mod silence;
+mod transfer;
 
 pub(crate) use follower::{ProxiedService, ServiceFollower};
+pub(crate) use forwarder::ForwardingRules;
 pub(crate) use listener::{ProxyListener, listen_address};
+pub(crate) use placement::ConnectionPlacement;
 
 use crate::console::signals::signals_of;
 use forwarder::{Forwarder, ForwarderInput};
@@ -36,19 +41,18 @@ use std::time::Duration;
 /// How long open connections may go on after SIGTERM.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Forwards until a signal ends the proxy. `patience` lengthens the waits for a peer that is silent or hangs. `on_start` is called
-/// once signals are handled.
+/// Forwards until a signal ends the proxy. `on_start` is called once signals are handled.
 pub(crate) async fn run(
     listener: ProxyListener,
     mut follower: ServiceFollower,
-    patience: Duration,
+    rules: ForwardingRules,
     on_start: impl FnOnce(),
 ) -> io::Result<()> {
     follower.listen_port = listener.address.port();
     let mut signals = signals_of(&[Signal::SIGINT, Signal::SIGTERM])?;
     let (log, log_thread) = ProxyLog::start()?;
     let (errands, requests) = tokio::sync::mpsc::unbounded_channel();
-    let (forwarder, inputs) = Forwarder::new(listener, follower.routes(), patience, errands, log.clone())?;
+    let (forwarder, inputs) = Forwarder::new(listener, follower.routes(), rules, errands, log.clone())?;
     let (ended, result) = tokio::sync::oneshot::channel();
     std::thread::Builder::new()
         .name("shoal-forward".to_owned())

@@ -1,5 +1,6 @@
 //! What the agent says about the service, reduced to what the proxy decides by.
 
+use super::hangs::HungNodes;
 use shoal::client::{Balancer, Endpoint, RankedInstance};
 use shoal_protocol::model::SINGLE_WRITER_KEY;
 use shoal_types::{InstanceCause, Usability};
@@ -33,7 +34,7 @@ impl fmt::Display for PeerAddress {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PeerStanding {
     Returned,
-    /// Returned although its host is silent.
+    /// Returned although its host or its server is silent.
     Doubted,
     Standby,
     Hung,
@@ -43,8 +44,15 @@ pub(super) enum PeerStanding {
 }
 
 impl PeerStanding {
-    fn of(ranked: &RankedInstance) -> Self {
+    fn of(ranked: &RankedInstance, hung: &HungNodes) -> Self {
         match (ranked.cause, ranked.left_out) {
+            (Some(InstanceCause::Hung), left_out) if hung.has_crashed_agent(&ranked.instance.node.name) => {
+                if left_out.is_none() {
+                    Self::Doubted
+                } else {
+                    Self::Excluded
+                }
+            }
             (Some(InstanceCause::Hung), _) => Self::Hung,
             (Some(InstanceCause::Maintenance), _) => Self::Drained,
             _ if ranked.weight.is_none() => Self::Excluded,
@@ -96,11 +104,11 @@ impl ServiceRoutes {
 
     /// The next version. `selected` are the instances with the wanted tags, and `all` also has the others, because one of those
     /// can be the writer.
-    pub(super) fn next(&self, selected: &[RankedInstance], all: &[RankedInstance]) -> Self {
+    pub(super) fn next(&self, selected: &[RankedInstance], all: &[RankedInstance], hung: &HungNodes) -> Self {
         let mut standings: BTreeMap<PeerAddress, PeerStanding> = BTreeMap::new();
         let drained = all.iter().filter(|ranked| ranked.cause == Some(InstanceCause::Maintenance));
         for ranked in selected.iter().chain(drained) {
-            let standing = PeerStanding::of(ranked);
+            let standing = PeerStanding::of(ranked, hung);
             let known = standings.entry(PeerAddress::of_instance(ranked)).or_insert(standing);
             *known = standing.min(*known);
         }

@@ -126,6 +126,7 @@ impl PeerVerdict {
 
 #[cfg(test)]
 mod tests {
+    use super::super::hangs::HungNodes;
     use super::*;
     use ResetCause::{Hung, Silent, SilentAndExcluded, Standby};
     use serde_json::{Value, json};
@@ -143,7 +144,7 @@ mod tests {
         };
         let (all, mut verdict) = (Vec::from_iter(entries.iter().map(instance)), PeerVerdict::new());
         let peer = PeerAddress::of(&Endpoint::from(&instance(&json!({}))));
-        verdict.update(&peer, &ServiceRoutes::empty("db").next(&all, &all), now);
+        verdict.update(&peer, &ServiceRoutes::empty("db").next(&all, &all, &HungNodes::default()), now);
         verdict
     }
 
@@ -198,7 +199,7 @@ mod tests {
 
         verdict.update(
             &PeerAddress::of(&Endpoint::from(&all[0])),
-            &ServiceRoutes::empty("db").next(&all, &all),
+            &ServiceRoutes::empty("db").next(&all, &all, &HungNodes::default()),
             now,
         );
 

@@ -23,8 +23,10 @@ const ALERT_IDLE: Duration = Duration::from_secs(1);
 const PROBED_FROM_AGE: Duration = Duration::from_millis(500);
 /// An end that writes to one that is gone, and takes no byte for this long, loses the rest. It may be blocked in that write.
 const DRAIN_STALL_MAX: Duration = Duration::from_secs(10);
-/// The bytes of a caller that is gone wait this long for a silent server, much as those of a closed socket do.
+/// The bytes of a caller that is gone wait this long for a silent server, much as they would in a closed socket.
 const ORPHAN_SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The last bytes of a caller that has aborted wait at most this long. They were sent, but must not arrive much later.
+const ABORTED_WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct ProxySession {
@@ -39,6 +41,7 @@ pub(super) struct ProxySession {
     sampled_at: Instant,
     /// While the link is draining: how many bytes are undelivered, and since when that blocks a writer.
     stall: Option<(usize, Instant)>,
+    aborted_at: Option<Instant>,
 }
 
 impl ProxySession {
@@ -56,6 +59,7 @@ impl ProxySession {
             probed_after: None,
             sampled_at: now,
             stall: None,
+            aborted_at: None,
         }
     }
 
@@ -84,12 +88,16 @@ impl ProxySession {
     /// Whether the end that is left has all that the other has sent, or takes no more.
     pub(super) fn is_drained(&mut self, diag: Option<&SocketDiag>, now: Instant) -> bool {
         let (stream, backlog) = self.link.remainder();
-        let queued =
-            || Some(diag?.progress(stream.local_addr().ok()?, stream.peer_addr().ok()?).ok()??.queued);
-        let undelivered = backlog.unwrap_or(0) + queued().unwrap_or(0) as usize;
+        let progress = || diag?.progress(stream.local_addr().ok()?, stream.peer_addr().ok()?).ok()?;
+        let progress = progress().unwrap_or_default();
+        let undelivered = backlog.unwrap_or(0) + progress.queued as usize;
         if backlog.is_none() && undelivered == 0 {
             self.link.finish_draining();
             return true;
+        }
+        if self.link.caller.has_aborted() {
+            // Directly, the abort would have ended the retransmissions.
+            return progress.unanswered > 1 || now >= *self.aborted_at.get_or_insert(now) + ABORTED_WAIT_MAX;
         }
         let stall = self.stall.filter(|(before, _)| *before == undelivered).unwrap_or((undelivered, now));
         self.stall = self.link.has_undeliverable_bytes().then_some(stall);
