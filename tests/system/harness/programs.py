@@ -4,6 +4,7 @@ import os
 import subprocess
 from functools import cache
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from .namespaces import isolate
 
@@ -45,6 +46,20 @@ def npm(package: str) -> Path:
         outside("flock", prefix, "npm", "install", "--prefix", prefix, *flags, package)
         (prefix / "installed").touch()
     return prefix / "node_modules"
+
+
+@cache
+def _packed_node_client() -> bytes:
+    (ROOT / "target/tools").mkdir(parents=True, exist_ok=True)
+    with TemporaryDirectory(dir=ROOT / "target/tools") as directory:
+        return Path(outside("packaging/npm", directory)).read_bytes()
+
+
+def node_client(project: Path) -> None:
+    """Puts the checkout's package `shoal-directory` into the `node_modules` of a project."""
+    installed = project / "node_modules/shoal-directory"
+    installed.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["tar", "-xz", "--strip-components=1", "-C", installed], input=_packed_node_client(), check=True)
 
 
 def releases() -> list[str]:

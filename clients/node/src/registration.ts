@@ -1,0 +1,151 @@
+// Keeps an instance registered by repeating a claim, as one of its holders. The agent decides whether the claim counts.
+import { randomInt } from "node:crypto";
+import { addAbortListener } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
+import { AccessDeniedError, InvalidArgumentError, messageOf, NoAgentError, ShoalError, UnknownServiceError } from "./errors.ts";
+import { closeAtShutdown, noteClosed, type OpenRegistration } from "./shutdown.ts";
+import { type AgentRequest, type AgentTransport, asJson, parse } from "./transport.ts";
+
+/** One heartbeat may be late, and another may be lost. */
+const HEARTBEATS_PER_TTL = 3;
+/** The longest pause between heartbeats, so that an agent that has lost its state soon has the instance again. */
+const PAUSE_MS_MAX = 1000;
+const RETRY_PAUSE_MS = 250;
+/** How long callers get to notice that the instance has left lookups. */
+const DRAIN_MS = 1000;
+/** An agent that does not respond delays each of the two requests of `close` by this time at most. */
+const CLOSE_REQUEST_MS_MAX = 2000;
+
+/** The API's `Standing`. */
+interface ClaimStanding {
+  Receipt: { ID: string; Dismissed: string | null };
+  TTLSeconds: number;
+  Maintenance: string | null;
+}
+
+/**
+ * A registered instance. It sends heartbeats, which do not keep the process alive, and survives restarts of the agent. Several
+ * processes can hold one instance, such as the workers of `node:cluster`. An instance that somebody deregisters stays deregistered.
+ */
+export class Registration implements AsyncDisposable {
+  readonly #agent: AgentTransport;
+  readonly #claim: object;
+  readonly #release: AgentRequest = { method: "DELETE", path: `/v1/shoal/holders/${randomInt(1, 2 ** 48)}` };
+  readonly #atShutdown: OpenRegistration;
+  #id: string;
+  #standing: ClaimStanding | undefined;
+  #isFailing = false;
+  #closed: Promise<void> | undefined;
+  #abortListener: Disposable | undefined;
+
+  private constructor(agent: AgentTransport, name: string, claim: object) {
+    this.#agent = agent;
+    this.#id = name;
+    this.#claim = JSON.parse(asJson(claim));
+    this.#atShutdown = {
+      close: () => this.close(),
+      lastRequest: () => agent.optionsFor(this.#release),
+      noteFailedRelease: (error) => agent.warn(`cannot deregister ${this.#id}, so it turns critical instead: ${messageOf(error)}`),
+    };
+    this.close = this.close.bind(this);
+  }
+
+  /** @internal */
+  static async start(agent: AgentTransport, name: string, claim: object, signal: AbortSignal | undefined): Promise<Registration> {
+    signal?.throwIfAborted();
+    const registration = new Registration(agent, name, claim);
+    // The agent can have the instance before its response arrives.
+    closeAtShutdown(registration.#atShutdown);
+    try {
+      await registration.#sendClaim({ signal });
+    } catch (error) {
+      const isRefused = error instanceof InvalidArgumentError || error instanceof AccessDeniedError;
+      if (!isRefused && !(error instanceof NoAgentError)) void agent.send({ ...registration.#release, isBackground: true }).catch(() => {});
+      noteClosed(registration.#atShutdown);
+      // A signal has released the holder first, and the agent refuses its claim.
+      if (!registration.#closed) throw error;
+    }
+    if (signal && !registration.#closed) registration.#abortListener = addAbortListener(signal, registration.close);
+    void registration.#sendHeartbeats();
+    return registration;
+  }
+
+  /** The ID of the instance. */
+  get id(): string {
+    return this.#id;
+  }
+
+  async #sendClaim(options: Partial<AgentRequest>): Promise<void> {
+    const before = this.#standing;
+    const body = asJson({ ...this.#claim, Receipt: before?.Receipt, Phase: this.#closed ? "draining" : "ready" });
+    const response = await this.#agent.send({ method: "PUT", path: this.#release.path, body, ...options }).catch((error) => {
+      // An agent accepts any holder's number, so the server lacks the route.
+      const expected = "expected a Shoal agent of version 0.7.0 or later";
+      throw error instanceof UnknownServiceError ? new ShoalError(`the server responds to a claim with 404: ${expected}`) : error;
+    });
+    const standing = parse(response, (json: ClaimStanding) => ({ ...json, id: json.Receipt.ID }));
+    const { id, Receipt, Maintenance } = standing;
+    this.#standing = standing;
+    this.#id = id;
+    // Only the first response has advice. Later warnings, such as one about a full disk, would repeat.
+    const advice = response.headers["x-shoal-warning"];
+    if (advice && !before) this.#agent.warn(`${id}: ${advice}`);
+    if (this.#closed) return;
+    if (Receipt.Dismissed && !before?.Receipt.Dismissed) {
+      const why = Receipt.Dismissed === "critical-too-long" ? "because a check was critical for too long" : "by somebody else";
+      this.#agent.warn(`${id} was deregistered ${why}, and will not be registered again`);
+    }
+    if (Maintenance && Maintenance !== before?.Maintenance) {
+      this.#agent.warn(`${id} is in maintenance until an operator turns it off: ${JSON.stringify(Maintenance)}`);
+    }
+  }
+
+  async #sendHeartbeats(): Promise<void> {
+    while (!this.#closed) {
+      const interval = ((this.#standing?.TTLSeconds ?? Infinity) * 1000) / HEARTBEATS_PER_TTL;
+      await sleep(Math.min(interval, this.#isFailing ? RETRY_PAUSE_MS : PAUSE_MS_MAX), null, { ref: false });
+      if (this.#closed) return;
+      try {
+        await this.#sendClaim({ isBackground: true });
+        if (this.#isFailing) this.#agent.warn(`heartbeats for ${this.#id} have recovered`);
+        this.#isFailing = false;
+      } catch (error) {
+        if (!this.#isFailing && !this.#closed) this.#agent.warn(`heartbeats for ${this.#id} are failing; retrying: ${messageOf(error)}`);
+        this.#isFailing = true;
+      }
+    }
+  }
+
+  /**
+   * Takes the instance out of lookups unless another holder remains, waits a second for callers to notice, and then releases it. Close
+   * your server afterwards. It never rejects, because an instance without heartbeats turns critical by itself.
+   */
+  close(): Promise<void> {
+    this.#closed ??= Promise.resolve().then(() => this.#drainAndRelease());
+    return this.#closed;
+  }
+
+  /** The agent ignores a heartbeat that arrives after either request. */
+  async #drainAndRelease(): Promise<void> {
+    this.#abortListener?.[Symbol.dispose]();
+    const timeout = CLOSE_REQUEST_MS_MAX;
+    try {
+      if (this.#standing) {
+        // If this fails, so will the release, or else the release takes the instance out of lookups.
+        await this.#sendClaim({ timeout }).then(
+          () => sleep(DRAIN_MS),
+          () => {},
+        );
+      }
+      await this.#agent.send({ ...this.#release, timeout });
+    } catch (error) {
+      this.#atShutdown.noteFailedRelease(error);
+    } finally {
+      noteClosed(this.#atShutdown);
+    }
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+}

@@ -1,0 +1,107 @@
+// Which socket a client uses, and how long it waits for an agent that has gone away.
+//
+// The default follows from the environment by the same rules as in the agent, so that both agree without any configuration.
+import { lstatSync, realpathSync, type Stats, statSync } from "node:fs";
+import { dirname } from "node:path";
+import { splitAddress } from "./address.ts";
+import { AccessDeniedError, NoAgentError } from "./errors.ts";
+
+const SYSTEM_SOCKET = "/run/shoal/agent.sock";
+const OUTAGE_MS_MAX = 1800;
+
+/** Returns a variable without the quotes that some programs keep when they read variables from a file. */
+function variable(name: string): string {
+  return (process.env[name] ?? "").trim().replace(/^(["'])(.*)\1$/, "$2");
+}
+
+/** Like `lstatSync`, for a path that this user may not be allowed to see. */
+function describe(path: string): Stats | undefined {
+  try {
+    return lstatSync(path, { throwIfNoEntry: false });
+  } catch {
+    return undefined;
+  }
+}
+
+/** Returns the options of `http.request` for the address of an agent. */
+export function connectionTo(address: string): { socketPath: string } | { host: string; port: number } {
+  return /^(tcp|http):\/\//.test(address) ? splitAddress(address) : { socketPath: address.replace(/^unix:/, "") };
+}
+
+export function noAgentAt(address: string, cause: Error): NoAgentError {
+  const remedy = "start one on this host with `shoal agent`, or set SHOAL_SOCKET to the socket of a running one";
+  return new NoAgentError(`no agent at ${address} (${"code" in cause ? cause.code : cause.message}): ${remedy}`, { cause });
+}
+
+function noSocketAt(path: string): NoAgentError {
+  return noAgentAt(path, Object.assign(new Error("the socket does not exist"), { code: "ENOENT" }));
+}
+
+/** An agent writes to its socket's lock file when it stops for a restart. */
+function isRestarting(address: string): boolean {
+  const socket = address.replace(/^unix:/, "");
+  try {
+    const lock = statSync(`${describe(socket) ? realpathSync(socket) : socket}.lock`);
+    return lock.size > 0 && Math.abs(Date.now() - lock.mtimeMs) < OUTAGE_MS_MAX;
+  } catch {
+    return false;
+  }
+}
+
+/** What a client remembers about its agent. */
+export class Route {
+  /** The path of a Unix socket, or `tcp://HOST:PORT`. */
+  readonly own: string;
+  /** Whether the user has named it, and therefore trusts whoever listens there. */
+  readonly isChosen: boolean;
+  readonly #retriesOutages: boolean;
+  #answered: string | undefined;
+  /** All requests share this deadline, so that a long outage fails fast. */
+  #outageEnds: number | undefined;
+
+  /** Without `given`, the address follows from the environment of this moment. */
+  constructor(given: string | undefined, retriesOutages: boolean) {
+    const chosen = given || variable("SHOAL_SOCKET");
+    const user = process.geteuid?.() ?? 0;
+    const runtime = variable("XDG_RUNTIME_DIR");
+    const directory = runtime ? `${runtime}/shoal` : `${variable("TMPDIR") || "/tmp"}/shoal-${user}`;
+    this.own = chosen || (user === 0 ? SYSTEM_SOCKET : `${directory}/agent.sock`);
+    this.isChosen = Boolean(chosen);
+    this.#retriesOutages = retriesOutages;
+  }
+
+  /** Returns where the next request goes: to this user's agent if there is one, and otherwise to the system's. */
+  address(): string {
+    if (this.isChosen || this.own === SYSTEM_SOCKET) return this.own;
+    if (this.#answered === SYSTEM_SOCKET) return SYSTEM_SOCKET;
+    // Below /tmp, anybody can create the default path before this user does. Node cannot ask who listens at a socket, but the
+    // file belongs to the user who has bound it.
+    const files = [describe(dirname(this.own)), describe(this.own)];
+    const isStrangers = files.some((file) => file && file.uid !== 0 && file.uid !== process.geteuid?.());
+    // A socket that refuses connections belongs to a crashed agent, whose cluster may differ from the system's.
+    if (files.every(Boolean) && !isStrangers) return this.own;
+    if (!this.#answered && !isStrangers && isRestarting(this.own)) throw noSocketAt(this.own);
+    if (!this.#answered && describe(dirname(SYSTEM_SOCKET))) return SYSTEM_SOCKET;
+    if (isStrangers) {
+      const remedy = "if you trust that user, set SHOAL_SOCKET to it";
+      throw new AccessDeniedError(`${this.own} belongs to another user, so nothing was sent: ${remedy}`);
+    }
+    throw noSocketAt(this.#answered ?? `${this.own} or ${SYSTEM_SOCKET}`);
+  }
+
+  /** Keeps to the first socket that responds. */
+  noteResponse(address: string): void {
+    this.#answered ??= address;
+    this.#outageEnds = undefined;
+  }
+
+  /** Returns whether the agent may just be restarting. Otherwise the caller's fallback must not wait. */
+  mayRetry(): boolean {
+    if (this.#retriesOutages && this.#answered) {
+      this.#outageEnds ??= performance.now() + OUTAGE_MS_MAX;
+      return performance.now() < this.#outageEnds;
+    }
+    if (this.#answered) return isRestarting(this.#answered);
+    return isRestarting(this.own) || (!this.isChosen && isRestarting(SYSTEM_SOCKET));
+  }
+}

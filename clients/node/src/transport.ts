@@ -1,0 +1,162 @@
+// Requests to the agent, and errors that say what to do when one fails.
+//
+// Connections are kept, because opening one costs Node more than the request does. While the agent restarts, a request is repeated
+// if that is safe.
+import { Agent as ConnectionPool, type IncomingHttpHeaders, type RequestOptions, request } from "node:http";
+import { setTimeout as sleep } from "node:timers/promises";
+import {
+  AccessDeniedError,
+  AgentTimeoutError,
+  InvalidArgumentError,
+  messageOf,
+  NoAgentError,
+  ShoalError,
+  UnknownServiceError,
+} from "./errors.ts";
+import { connectionTo, noAgentAt, type Route } from "./route.ts";
+
+const RETRY_PAUSE_MS = 20;
+/** A burst of lookups must not use up the agent's connections. Blocking queries have their own, because they would starve others. */
+const pools = {
+  brief: new ConnectionPool({ keepAlive: true, maxSockets: 32, maxFreeSockets: 2 }),
+  blocking: new ConnectionPool({ keepAlive: true }),
+};
+const REFUSALS: Record<number, typeof ShoalError> = {
+  400: InvalidArgumentError,
+  403: AccessDeniedError,
+  404: UnknownServiceError,
+  409: InvalidArgumentError,
+};
+
+export interface AgentRequest {
+  method?: "PUT" | "DELETE";
+  path: string;
+  /** JSON. */
+  body?: string;
+  signal?: AbortSignal | undefined;
+  /** A shorter time limit than the client's, in milliseconds. */
+  timeout?: number;
+  /** The request does not keep the process alive. */
+  isBackground?: boolean;
+  isBlocking?: boolean;
+}
+
+export interface AgentResponse {
+  headers: IncomingHttpHeaders;
+  body: Buffer;
+}
+
+export function asJson(value: unknown): string {
+  try {
+    return JSON.stringify(value);
+  } catch (cause) {
+    throw new InvalidArgumentError(`the options cannot be sent: ${messageOf(cause)}`, { cause });
+  }
+}
+
+/** Returns what `read` makes of a response. */
+export function parse<Json, Result>(response: AgentResponse, read: (json: Json) => Result): Result {
+  try {
+    return read(JSON.parse(response.body.toString()));
+  } catch (cause) {
+    throw new ShoalError(`invalid response from a server that may not be an agent: ${messageOf(cause)}`, { cause });
+  }
+}
+
+function explain(error: NodeJS.ErrnoException, address: string): ShoalError {
+  if (error.code === "EACCES" || error.code === "EPERM") {
+    const remedy = "run this program as that user, or set socket_group and socket_mode in the agent's configuration";
+    return new AccessDeniedError(`${address} belongs to another user: ${remedy}`, { cause: error });
+  }
+  // The queue of a Unix socket is full.
+  if (error.code === "EAGAIN") return new AgentTimeoutError(`the agent at ${address} accepts no connection`, { cause: error });
+  if (error.code?.startsWith("HPE_")) {
+    return new ShoalError(`invalid response from ${address}, which may not be an agent: ${error.message}`, { cause: error });
+  }
+  return noAgentAt(address, error);
+}
+
+/** The connection was idle, and the agent has closed it meanwhile. */
+class StaleConnectionError extends NoAgentError {}
+
+/** Sends requests to one agent. */
+export class AgentTransport {
+  readonly #route: Route;
+  readonly #headers: Record<string, string>;
+  /** In milliseconds. */
+  readonly timeout: number;
+  readonly warn: (message: string) => void;
+
+  constructor(route: Route, token: string, timeout: number, warn: (message: string) => void) {
+    if (!/^[ -~]*$/.test(token)) throw new InvalidArgumentError("the token is invalid: expected visible ASCII characters");
+    this.#route = route;
+    this.#headers = token ? { authorization: `Bearer ${token}` } : {};
+    this.timeout = timeout;
+    this.warn = warn;
+  }
+
+  /** Returns the options of `http.request`, as plain data. */
+  optionsFor({ method, path }: AgentRequest, address = this.#route.address()): RequestOptions {
+    return { ...connectionTo(address), method: method ?? "GET", path, headers: this.#headers };
+  }
+
+  /** Resolves with a response of status 200. The agent treats each of our requests the same when it comes twice. */
+  async send(wanted: AgentRequest): Promise<AgentResponse> {
+    const deadline = performance.now() + Math.min(wanted.timeout ?? Infinity, this.timeout);
+    for (;;) {
+      wanted.signal?.throwIfAborted();
+      try {
+        return await this.#exchange(wanted, Math.max(deadline - performance.now(), 1));
+      } catch (error) {
+        if (!(error instanceof NoAgentError) || performance.now() + RETRY_PAUSE_MS > deadline) throw error;
+        if (error instanceof StaleConnectionError) continue;
+        if (!this.#route.mayRetry()) throw error;
+        await sleep(RETRY_PAUSE_MS, null, { ref: !wanted.isBackground });
+      }
+    }
+  }
+
+  #exchange(wanted: AgentRequest, timeout: number): Promise<AgentResponse> {
+    const address = this.#route.address();
+    const { signal, isBackground, isBlocking } = wanted;
+    return new Promise((resolve, reject) => {
+      const sent = request({ ...this.optionsFor(wanted, address), agent: isBlocking ? pools.blocking : pools.brief });
+      const finish = (): void => {
+        clearTimeout(timer);
+        signal?.removeEventListener("abort", abort);
+      };
+      const fail = (error: unknown): void => {
+        finish();
+        reject(error);
+        sent.destroy();
+      };
+      const abort = (): void => fail(signal?.reason);
+      // A response can be waiting while the event loop is blocked. It is read before an immediate runs.
+      const timer = setTimeout(() => {
+        const late = (): void => fail(new AgentTimeoutError(`the agent at ${address} did not respond in ${Math.round(timeout)} ms`));
+        setImmediate(late);
+      }, timeout).unref();
+      signal?.addEventListener("abort", abort);
+      sent.on("socket", (socket) => (isBackground ? socket.unref() : socket.ref()));
+      sent.on("error", (error) => {
+        const explained = explain(error, address);
+        fail(sent.reusedSocket && explained instanceof NoAgentError ? new StaleConnectionError(explained.message) : explained);
+      });
+      sent.on("response", (response) => {
+        this.#route.noteResponse(address);
+        const chunks: Buffer[] = [];
+        response.on("data", (chunk: Buffer) => chunks.push(chunk));
+        response.on("error", (error) => fail(explain(error, address)));
+        response.on("end", () => {
+          finish();
+          const body = Buffer.concat(chunks);
+          const status = response.statusCode ?? 0;
+          if (status === 200) return resolve({ headers: response.headers, body });
+          const message = body.toString().trim() || `${sent.method} ${wanted.path}: status ${status}`;
+          reject(new (REFUSALS[status] ?? ShoalError)(message));
+        });
+      });
+      sent.end(wanted.body);
+    });
+  }
+}
