@@ -58,6 +58,33 @@ fn ctrl_c_drains_the_service_before_it_reaches_the_command() {
 }
 
 #[test]
+fn command_is_told_the_socket_unless_it_inherits_one_or_a_stranger_could_take_it() {
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    let seen_by =
+        |command: &mut Command| String::from_utf8(command.output().expect("runs").stdout).expect("is text");
+    let script = "printf %s \"${SHOAL_SOCKET-unset}\"";
+    let (socket, run) = (agent.socket(), ["run", "web", "--start-without-agent", "--socket"]);
+    let (directory, name) = (socket.parent().expect("has one"), socket.file_name().expect("has one"));
+
+    let relative =
+        seen_by(shoal().current_dir(directory).args(run).arg(name).args(["--", "sh", "-c", script]));
+    let inherited = seen_by(heartbeat(&agent, &[], script).env("SHOAL_SOCKET", "/other.sock"));
+
+    assert_eq!(fs::canonicalize(&relative).ok(), fs::canonicalize(&socket).ok());
+    assert_eq!((Path::new(&relative).is_absolute(), &*inherited), (true, "/other.sock"));
+    // Root's default is the machine's own agent.
+    if !nix::unistd::geteuid().is_root() {
+        let mut without_agent = shoal();
+        without_agent
+            .env("XDG_RUNTIME_DIR", place.path("empty"))
+            .args(&run[..3])
+            .args(["--", "sh", "-c", script]);
+        assert_eq!(seen_by(&mut without_agent), "unset");
+    }
+}
+
+#[test]
 fn command_can_read_from_the_terminal() {
     let place = Place::new();
     let agent = place.start("one", &[]);

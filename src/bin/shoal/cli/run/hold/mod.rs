@@ -13,10 +13,12 @@ use crate::console::output::Output;
 pub(in crate::cli) use port::is_served_by;
 use readiness::Readiness;
 use shoal::client::{
-    ClaimPhase, ClaimTerms, Claimant, Client, Error, ListenerOwner, Service, format_duration,
+    Address, ClaimPhase, ClaimTerms, Claimant, Client, Error, ListenerOwner, Service, default_socket_path,
+    format_duration,
 };
 use shoal_protocol::model::phrases::NOT_SAVED;
 use std::convert::Infallible;
+use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -95,6 +97,22 @@ impl Hold {
             print_warning(&hold.client, output);
         }
         Ok(hold)
+    }
+
+    /// Tells a command where the agent is, unless it inherits that.
+    pub(in crate::cli) fn socket_variable(&self) -> Option<(&'static str, OsString)> {
+        const NAME: &str = "SHOAL_SOCKET";
+        if std::env::var_os(NAME).is_some_and(|inherited| !inherited.is_empty()) {
+            return None;
+        }
+        match self.client.address() {
+            // Clients trust whoever listens at a named socket, and another user could still create the default one.
+            Address::Unix(path) if self.claimant.standing().is_none() && *path == default_socket_path() => {
+                None
+            }
+            Address::Unix(path) => Some((NAME, std::path::absolute(path).ok()?.into())),
+            address @ Address::Tcp { .. } => Some((NAME, address.to_string().into())),
+        }
     }
 
     async fn first_claim(&self) -> Result<(), Error> {

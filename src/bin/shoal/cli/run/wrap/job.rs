@@ -37,13 +37,13 @@ pub(super) struct ChildJob {
 }
 
 impl ChildJob {
-    /// `notify_socket` replaces the inherited `NOTIFY_SOCKET`.
-    pub(super) fn start(words: &[OsString], notify_socket: Option<OsString>) -> io::Result<Self> {
+    /// `variables` replace inherited ones.
+    pub(super) fn start(words: &[OsString], variables: Vec<(&str, OsString)>) -> io::Result<Self> {
         // The handler must not miss an early stop, but it would keep the command from inheriting "ignore". In that case the
         // launcher waits for the handler.
         let is_ignored = os::ignored_signals(Pid::this()).contains(&(Signal::SIGCHLD as i32));
         let early = if is_ignored { None } else { Some(signal(SignalKind::child())?) };
-        let child = steps::spawn_command(words, notify_socket)?;
+        let child = steps::spawn_command(words, variables)?;
         let children = early.map_or_else(|| signal(SignalKind::child()), Ok)?;
         let id = child.id().and_then(|id| i32::try_from(id).ok());
         let group = Pid::from_raw(id.ok_or(io::ErrorKind::NotFound)?);

@@ -73,10 +73,11 @@ pub(in crate::cli) async fn run_command(
     #[cfg(target_os = "linux")]
     let relay = notify::NotifyRelay::start(output);
     #[cfg(target_os = "linux")]
-    let notify_socket = relay.as_ref().map(notify::NotifyRelay::variable);
+    let notify_socket = relay.as_ref().map(|relay| ("NOTIFY_SOCKET", relay.variable()));
     #[cfg(not(target_os = "linux"))]
     let notify_socket = None;
-    let mut job = match ChildJob::start(&args.command, notify_socket) {
+    let variables = notify_socket.into_iter().chain(held.socket_variable()).collect();
+    let mut job = match ChildJob::start(&args.command, variables) {
         Ok(job) => job,
         Err(error) => {
             let (message, code) = steps::start_failure(&program, &error);

@@ -63,8 +63,7 @@ fn step(name: &str, pid: Pid) -> Option<Command> {
 }
 
 /// Starts the command in a process group of its own. The calling thread must outlive it.
-pub(super) fn spawn_command(words: &[OsString], notify_socket: Option<OsString>) -> io::Result<Child> {
-    let variables = notify_socket.map(|socket| ("NOTIFY_SOCKET", socket));
+pub(super) fn spawn_command(words: &[OsString], variables: Vec<(&str, OsString)>) -> io::Result<Child> {
     if let Some(mut launcher) = step(LAUNCHER, Pid::this())
         && let Ok(child) = launcher.args(words).envs(variables.clone()).spawn()
     {
