@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { Agent, get } from "node:http";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
-import { follow } from "../../docs/examples/shoal.mjs";
+import { follow } from "../../clients/node/src/index.ts";
 
 const [name, connections, count, intervalMs] = process.argv.slice(2);
 const agent = new Agent({ keepAlive: connections === "kept" });

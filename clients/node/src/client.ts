@@ -71,7 +71,7 @@ export class Client {
    * Registers an instance, and sends its heartbeats until it is closed, or until SIGTERM, SIGINT or the end of the process. Call it
    * once your server listens. It rejects if no agent responds.
    */
-  async register(name: string, port: number = 0, options: RegisterOptions = {}): Promise<Registration> {
+  async register(name: string, port: number, options: RegisterOptions = {}): Promise<Registration> {
     const claim = claimFor(name, port, options);
     return Registration.start(this.#agent(), name, claim, options.signal);
   }

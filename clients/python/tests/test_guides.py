@@ -30,9 +30,8 @@ def examples(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pytestconfig: pyte
     monkeypatch.chdir(tmp_path)
 
 
-@pytest.mark.parametrize("command", [[sys.executable, "-m", "pytest"], ["node", "--test", "failover.test.mjs"]])
-def test_failover_test_passes(command: list[str]) -> None:
-    assert subprocess.run(command, check=False, timeout=120).returncode == 0
+def test_failover_test_passes() -> None:
+    assert subprocess.run([sys.executable, "-m", "pytest"], check=False, timeout=120).returncode == 0
 
 
 def test_python_program_registers_and_follows_across_a_restart(shoal_sandbox: Sandbox) -> None:
@@ -75,16 +74,13 @@ def test_python_program_calls_a_working_instance(shoal_sandbox: Sandbox) -> None
     assert here.run("python", "price.py", stdout=subprocess.PIPE, text=True).communicate()[0] == "42\n"
 
 
-@pytest.mark.parametrize("command", ["node cart.mjs", "./cart"])
-def test_server_calls_a_working_instance_and_deregisters(shoal_sandbox: Sandbox, command: str) -> None:
-    shutil.copy(DOCS / "examples/shoal.mjs", ".")
-    if command == "./cart":
-        Path("shoal").mkdir()
-        shutil.copy(DOCS / "examples/shoal.go", "shoal")
-        for step in "go mod init example.com/cart", "go vet", "go build":
-            subprocess.run(step.split(), check=True)
+def test_go_server_calls_a_working_instance_and_deregisters(shoal_sandbox: Sandbox) -> None:
+    Path("shoal").mkdir()
+    shutil.copy(DOCS / "examples/shoal.go", "shoal")
+    for step in "go mod init example.com/cart", "go vet", "go build":
+        subprocess.run(step.split(), check=True)
     here, working, refusing = shoal_sandbox.hosts
-    cart = here.run(*command.split(), env={"LISTEN_IP": here.ip})
+    cart = here.run("./cart", env={"LISTEN_IP": here.ip})
     assert here.wait_for("cart") == [(here.ip, 8080)]
     here.restart_agent()
 

@@ -1,11 +1,11 @@
-// Uses docs/examples/shoal.mjs for test_modules.py, which describes the input and the output.
+// Uses the Node client for test_modules.py, which describes the input and the output.
 import { createInterface } from "node:readline";
-import { follow, register, TryAnotherError } from "./shoal.mjs";
+import { follow, register, TryAnotherError } from "shoal-directory";
 
 let signals = 0;
 if (process.argv.includes("graceful")) for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => signals++);
 const payment = await follow("payment");
-await register("cart", 8080);
+await register("cart", 8080, { id: "cart-8080" });
 console.log("ready");
 
 for await (const line of createInterface(process.stdin)) {

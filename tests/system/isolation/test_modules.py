@@ -1,4 +1,4 @@
-"""docs/examples/shoal.mjs and shoal.go under faults.
+"""The Node client and docs/examples/shoal.go under faults.
 
 caller.mjs and caller.go register `cart` and follow `payment`. For each line of input, which is a path and the call's
 options, they print the response or the error. The paths `address`, `signals` and `bug` send no request. With the
@@ -90,7 +90,7 @@ def language(request):
 @pytest.fixture
 def start(language, go_caller, user, cluster):
     """Starts a caller on host a."""
-    shutil.copy(ROOT / "docs/examples/shoal.mjs", user.home)
+    programs.node_client(user.home)
     shutil.copy(HERE / "caller.mjs", user.home)
     (user.home / "caller").write_bytes(go_caller)
     (user.home / "caller").chmod(0o755)

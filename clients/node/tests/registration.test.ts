@@ -1,0 +1,168 @@
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { describe, test } from "node:test";
+import { InvalidArgumentError, NoAgentError, UnknownServiceError } from "shoal-directory";
+import { eventually, seeded, shoal, startHost, watchProcess } from "./support.ts";
+
+const statuses = async (client) => (await client.instances("web")).map(({ status }) => status);
+
+/** Runs a program that registers, and then runs `after`. */
+async function startProgram(t, host, { before = "", after = "" }) {
+  const script = `import { register } from ${JSON.stringify(import.meta.resolve("shoal-directory"))};
+    const alive = setInterval(() => {}, 1000);
+    ${before};
+    const registration = await register("web", 80);
+    ${after};
+    console.log("ready");`;
+  const env = { ...process.env, SHOAL_SOCKET: host.socket };
+  const program = watchProcess(spawn(process.execPath, ["--input-type=module", "-e", script], { env }));
+  t.after(() => program.child.kill("SIGKILL"));
+  await eventually(() => assert.equal(program.output(), "ready\n"));
+  return program;
+}
+
+test("options reach the agent, and closing drains before it releases", async (t) => {
+  const { client, warnings } = await startHost(t);
+  const options = { address: "192.0.2.1", tags: ["v2"], meta: { team: "shop" }, weight: 3, id: "blue" };
+  const registration = await client.register("web", "80", options);
+  const [{ id, address, tags, meta, weight }] = await client.instances("web");
+  assert.deepEqual({ id, address, tags, meta, weight }, { ...options, address: "192.0.2.1:80" });
+
+  const began = performance.now();
+  const closed = registration.close();
+
+  await eventually(async () => assert.deepEqual(await statuses(client), ["maintenance"]));
+  await Promise.all([closed, registration.close()]);
+  assert.ok(performance.now() - began >= 990);
+  assert.deepEqual([await statuses(client), warnings], [[], []]);
+  assert.deepEqual(["SIGTERM", "SIGINT"].map((signal) => process.listeners(signal).filter(({ name }) => name === "closeAll")), [[], []]);
+});
+
+test("a failing check, a signal and the end of a block take an instance out", async (t) => {
+  const { client } = await startHost(t);
+  const stop = new AbortController();
+  {
+    await using _ = await client.register("web", 80, { checks: [{ TCP: "127.0.0.1:9", Interval: "1s" }] });
+    const other = await client.register("web", 81, { signal: stop.signal });
+    assert.deepEqual([other.id, (await client.resolve("web")).map((address) => address.slice(-2))], ["web-81", ["81"]]);
+    stop.abort();
+  }
+  await eventually(async () => assert.deepEqual(await statuses(client), []));
+});
+
+test("registering fails without an agent, or with a value that the agent refuses", async (t) => {
+  const { host, client } = await startHost(t);
+  await assert.rejects(client.register("web", 80, { checks: [{ HTTP: "nonsense" }] }), InvalidArgumentError);
+  await host.killAgent();
+  await assert.rejects(client.register("web", 80), NoAgentError);
+});
+
+test("heartbeats outlast the agent, a drain outlasts the program, and a deregistration stays", async (t) => {
+  const { host, client, warnings } = await startHost(t);
+  const first = await client.register("web", 80, { ttl: 1000 });
+  await host.killAgent();
+  await eventually(() => assert.match(warnings.join(), /heartbeats for web are failing/));
+  await host.startAgent();
+  await eventually(() => assert.equal(warnings[1], "heartbeats for web have recovered"));
+  await fetch(`http://${host.http}/v1/agent/service/maintenance/web?enable=true`, { method: "PUT" });
+  await first.close();
+
+  await using _ = await client.register("web", 80);
+
+  assert.deepEqual(await statuses(client), ["maintenance"]);
+  await shoal(host, "deregister", "web");
+  await eventually(() => assert.match(warnings.at(-1), /web was deregistered by somebody else/));
+  assert.deepEqual(await statuses(client), []);
+});
+
+test("a service can send its own heartbeats", async (t) => {
+  const { client } = await startHost(t);
+  await client.registerService("web", "http://[::1]/path", { ttl: 1000 });
+  await eventually(async () => assert.deepEqual(await statuses(client), ["critical"]));
+  await client.sendHeartbeat("web");
+  assert.deepEqual(await client.resolve("web"), ["[::1]:80"]);
+  await client.deregisterService("web");
+  await assert.rejects(client.sendHeartbeat("web"), UnknownServiceError);
+});
+
+test("a port is in lookups exactly while one of its holders is open", async (t) => {
+  const { host, client } = await startHost(t);
+  const draw = seeded(7);
+  const open = [];
+  const closing = [];
+  for (let step = 0; step < 80; step++) {
+    const port = 80 + draw(3);
+    if (draw(2)) open.push({ port, registration: await client.register("web", port) });
+    else closing.push(open.splice(draw(open.length), 1)[0]?.registration.close());
+    if (!draw(30)) await host.restartAgent();
+    const expected = new Set(open.map(({ port }) => `${host.ip}:${port}`));
+    await eventually(async () => {
+      const found = new Set(await client.resolve("web"));
+      assert.ok(found.isSupersetOf(expected), `step ${step} lacks an instance`);
+      assert.deepEqual(found, expected, `step ${step}`);
+    });
+  }
+  await Promise.all([...closing, ...open.map(({ registration }) => registration.close())]);
+  assert.deepEqual(await statuses(client), []);
+});
+
+// Each program's handler, and how the program ends. `null` means by the signal.
+const ENDINGS = {
+  "no handler": ["", null],
+  "a handler that closes": ["process.once(SIGNAL, () => registration.close().then(() => clearInterval(alive)))", 0],
+  "a handler that only stops its work": ["process.on(SIGNAL, () => clearInterval(alive))", 0],
+  "a handler that exits": ["process.on(SIGNAL, () => process.exit(3))", 3],
+  "a handler that throws": ["process.on(SIGNAL, () => { throw new Error() })", 1],
+  "a handler that raises the signal again": ["process.once(SIGNAL, () => process.kill(process.pid, SIGNAL))", null],
+  "a handler that raises it later": ["process.once(SIGNAL, () => setImmediate(() => process.kill(process.pid, SIGNAL)))", null],
+  "a handler that acts only if it is alone": [
+    `process.on(SIGNAL, function own() {
+      if (process.listenerCount(SIGNAL) === 1) process.off(SIGNAL, own).kill(process.pid, SIGNAL);
+    })`,
+    null,
+  ],
+};
+
+describe("a signal deregisters, and the process ends as it would without the package", { concurrency: 4 }, () => {
+  for (const [number, [name, [handler, status]]] of Object.entries(ENDINGS).entries()) {
+    for (const when of ["before", "after"]) {
+      test(`${name}, ${when} registering`, async (t) => {
+        const { host, client } = await startHost(t);
+        const signal = ["SIGTERM", "SIGINT"][(number + when.length) % 2];
+        const program = await startProgram(t, host, { [when]: handler.replaceAll("SIGNAL", `"${signal}"`) });
+
+        program.child.kill(signal);
+
+        assert.deepEqual([await program.ended, await statuses(client)], [status ?? signal, []], program.output());
+      });
+    }
+  }
+});
+
+test("a second signal does not keep the instance registered", async (t) => {
+  const { host, client } = await startHost(t);
+  const program = await startProgram(t, host, {});
+  program.child.kill("SIGINT");
+  await eventually(async () => assert.notDeepEqual(await statuses(client), ["passing"]));
+
+  program.child.kill("SIGINT");
+
+  assert.deepEqual([await program.ended, await statuses(client)], ["SIGINT", []]);
+});
+
+test("a hung agent delays no handler, and not the end for long", async (t) => {
+  const { host } = await startHost(t);
+  const program = await startProgram(t, host, { after: "process.once('SIGTERM', () => console.log('handled') ?? clearInterval(alive))" });
+  await host.hang();
+
+  program.child.kill();
+
+  assert.equal(await program.ended, 0);
+  assert.match(program.output(), /^ready\nhandled\nshoal: cannot deregister web, so it turns critical instead: .* did not respond/);
+});
+
+test("a program that runs out of work exits, and its instance goes", async (t) => {
+  const { host, client } = await startHost(t);
+  const program = await startProgram(t, host, { after: "clearInterval(alive)" });
+  assert.deepEqual([await program.ended, program.output(), await statuses(client)], [0, "ready\n", []]);
+});
