@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import enum
 import errno
+import re
 from collections.abc import Iterator
+from typing import Any
 
 from shoal.catalog import Address
 from shoal.errors import Error, TryAnotherError
@@ -26,6 +28,7 @@ _TRANSPORT_ERRORS = {
     "urllib3": {"ProtocolError"},
     "requests": {"Timeout", "ChunkedEncodingError"},
     "httpx": {"TimeoutException", "NetworkError", "RemoteProtocolError"},
+    "pyqwest": {"ReadError", "WriteError", "RemoteProtocolError"},
     "aiohttp": {"ClientConnectionError", "ClientPayloadError"},
     "psycopg": {"ConnectionTimeout"},
 }
@@ -33,6 +36,7 @@ _TRANSPORT_ERRORS = {
 _POSTGRES_STATES = ("08", "57P01", "57P02", "57P03")
 # The server is stopping, cannot be reached or has gone.
 _MYSQL_CODES = (1053, 2003, 2006, 2013)
+_RESET_STREAM = re.compile(r"(Stream removed \()?(Received )?RST_STREAM")
 
 
 class FailureKind(enum.Enum):
@@ -77,9 +81,22 @@ def _is_broken_transport(error: BaseException) -> bool:
         if base.__name__ in _COMMON_ERRORS or base.__name__ in _TRANSPORT_ERRORS.get(package_of(base.__module__), ()):
             return True
     package, name = package_of(type(error).__module__), type(error).__name__
+    if package == "grpc":
+        return _is_broken_rpc(error)
+    if package == "connectrpc":
+        # After a reset in mid-body, the stream's error is only the context, and lends its message.
+        is_reset = type(error.__context__).__name__ == "StreamError" and str(error.__context__) == str(error)
+        return is_reset or getattr(getattr(error, "code", None), "name", None) == "UNAVAILABLE"
     if package in ("psycopg", "psycopg2", "asyncpg"):
         state = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
         return state.startswith(_POSTGRES_STATES) if state else name == "OperationalError"
     if package in ("pymysql", "MySQLdb"):
         return bool(error.args) and error.args[0] in _MYSQL_CODES
     return isinstance(error, OSError) and error.errno in _UNREACHABLE_ERRNOS
+
+
+def _is_broken_rpc(error: Any) -> bool:
+    if not (hasattr(error, "code") and hasattr(error, "details")):
+        return False
+    # gRPC gives a reset stream a status that applications use too, such as INTERNAL, so only the details tell.
+    return getattr(error.code(), "name", None) == "UNAVAILABLE" or bool(_RESET_STREAM.match(error.details() or ""))

@@ -8,6 +8,7 @@ or has changed so that the evidence is missing, the request counts as sent.
 
 from __future__ import annotations
 
+import re
 import socket
 import traceback
 from collections.abc import Callable, Mapping, Sequence
@@ -90,7 +91,12 @@ _CONFIRMATION_SLACK_SECONDS = 0.1
 
 def package_of(module: str) -> str:
     """Return the top-level package of a module."""
-    return module.partition(".")[0]
+    return _unforked(module).partition(".")[0]
+
+
+def _unforked(module: str) -> str:
+    """Map httpx2 and httpcore2 to the packages that they fork, whose errors and functions they have kept."""
+    return re.sub(r"^(httpx|httpcore)2\b", r"\1", module)
 
 
 def was_never_sent(links: Sequence[BaseException], address: Address, elapsed: float) -> bool:
@@ -99,7 +105,7 @@ def was_never_sent(links: Sequence[BaseException], address: Address, elapsed: fl
     libraries = _libraries_in(frames)
     if not libraries <= _KNOWN_PACKAGES:
         return False
-    functions = [(f"{frame.f_globals.get('__name__')}.{frame.f_code.co_name}", frame) for frame in frames]
+    functions = [(_unforked(f"{frame.f_globals.get('__name__')}.{frame.f_code.co_name}"), frame) for frame in frames]
     try:
         if any(_HAS_SENT[name](frame.f_locals) for name, frame in functions if name in _HAS_SENT):
             return False
