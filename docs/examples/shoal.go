@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"io"
 	"log"
 	"math"
@@ -19,6 +20,8 @@ import (
 	"net/url"
 	"os"
 	"os/signal"
+	"path/filepath"
+	"reflect"
 	"regexp"
 	"runtime"
 	"sort"
@@ -33,18 +36,45 @@ const maxTries, avoidFor, forgetAfter = 3, 10 * time.Second, time.Minute
 
 // ErrTryAnother is for a request to return if the instance is known not to have executed it, such as after status 503.
 var ErrTryAnother = errors.New("the instance did not execute the request")
-var errNotFound = errors.New("the agent does not know the instance")
+var errRefused = errors.New("the agent refused the request")
 
 // The timeout is longer than a blocking query's wait.
-var agent = http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{
-	DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		socket := os.Getenv("SHOAL_SOCKET")
-		if socket == "" {
-			socket = "/run/shoal/agent.sock"
-		}
-		return new(net.Dialer).DialContext(ctx, "unix", socket)
-	},
-}}
+var agent = http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: dialAgent}}
+
+// The first agent that answers stays in use, because the other one may belong to another cluster.
+var firstSocket atomic.Value
+
+// dialAgent connects to $SHOAL_SOCKET, or else to the user's own agent if there is one, or else to the system's.
+func dialAgent(ctx context.Context, _, _ string) (net.Conn, error) {
+	if chosen := os.Getenv("SHOAL_SOCKET"); chosen != "" {
+		return new(net.Dialer).DialContext(ctx, "unix", chosen)
+	}
+	own := filepath.Join(os.TempDir(), fmt.Sprint("shoal-", os.Geteuid()), "agent.sock")
+	if directory := os.Getenv("XDG_RUNTIME_DIR"); directory != "" {
+		own = filepath.Join(directory, "shoal/agent.sock")
+	}
+	socket, first := "/run/shoal/agent.sock", firstSocket.Load()
+	if first != socket && os.Geteuid() > 0 && isTrusted(filepath.Dir(own)) && isTrusted(own) {
+		socket = own
+	} else if first == own && own != socket {
+		return nil, fmt.Errorf("%s is missing, or belongs to another user", own)
+	}
+	connection, err := new(net.Dialer).DialContext(ctx, "unix", socket)
+	if err == nil {
+		firstSocket.CompareAndSwap(nil, socket)
+	}
+	return connection, err
+}
+
+// isTrusted reports whether path belongs to this user or root. Below /tmp, anybody could have created it.
+func isTrusted(path string) bool {
+	info, err := os.Lstat(path)
+	if err != nil {
+		return false
+	}
+	owner := reflect.ValueOf(info.Sys()).Elem().FieldByName("Uid").Uint() // syscall.Stat_t would not compile on Windows
+	return owner == 0 || owner == uint64(os.Geteuid())
+}
 
 // api asks the agent, decodes the response into result unless that is nil, and returns the response's index.
 func api(ctx context.Context, method, path string, body []byte, result any) (string, error) {
@@ -54,10 +84,11 @@ func api(ctx context.Context, method, path string, body []byte, result any) (str
 		return "", err
 	}
 	defer response.Body.Close()
-	if response.StatusCode == http.StatusNotFound {
-		return "", errNotFound
-	} else if response.StatusCode != http.StatusOK {
+	if response.StatusCode != http.StatusOK {
 		reason, _ := io.ReadAll(response.Body)
+		if response.StatusCode < http.StatusInternalServerError {
+			return "", fmt.Errorf("%s: %w with status %d: %s", path, errRefused, response.StatusCode, reason)
+		}
 		return "", fmt.Errorf("%s: %s", path, reason)
 	} else if result != nil {
 		err = json.NewDecoder(response.Body).Decode(result)
@@ -65,9 +96,9 @@ func api(ctx context.Context, method, path string, body []byte, result any) (str
 	return response.Header.Get("X-Consul-Index"), err
 }
 
-// repeat runs step until ctx ends, and logs the start of each outage.
-func repeat(ctx context.Context, pause time.Duration, step func() error) {
-	for next, failing := pause, false; ; {
+// repeat runs step until ctx ends, and logs the start of each outage. If failing is set, one is already logged.
+func repeat(ctx context.Context, pause time.Duration, failing bool, step func() error) {
+	for next := pause; ; {
 		select {
 		case <-ctx.Done():
 			return
@@ -83,45 +114,54 @@ func repeat(ctx context.Context, pause time.Duration, step func() error) {
 	}
 }
 
-// Register keeps the instance NAME-PORT registered until SIGTERM, SIGINT or a call of deregister, which main should
-// defer. As with signal.NotifyContext, the first signal no longer kills the process: shut down when stopped is done,
-// which is after the deregistration.
+// Register holds the instance NAME-PORT until SIGTERM, SIGINT or a call of deregister, which main should defer. It then
+// takes the instance out of lookups unless another process holds it too, and gives callers a second to notice. As with
+// signal.NotifyContext, the first signal no longer kills the process: shut down when stopped is done.
 func Register(name string, port int) (stopped context.Context, deregister func(), err error) {
 	id := fmt.Sprintf("%s-%d", name, port)
-	check := map[string]string{"TTL": "10s", "DeregisterCriticalServiceAfter": "1h"}
-	body, _ := json.Marshal(map[string]any{"ID": id, "Name": name, "Port": port, "Check": check})
-	running, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
-	pass := func() error {
-		_, err := api(running, "PUT", "agent/check/pass/service:"+url.PathEscape(id), nil, nil)
-		return err
-	}
-	add := func() error {
-		if _, err := api(running, "PUT", "agent/service/register", body, nil); err != nil {
+	path := fmt.Sprint("shoal/holders/", new(maphash.Hash).Sum64()>>1|1) // each Hash has a random seed
+	check := map[string]string{"CheckID": "service:" + id, "TTL": "10s", "DeregisterCriticalServiceAfter": "1h"}
+	service := map[string]any{"ID": id, "Name": name, "Port": port, "Check": check}
+	var last standing
+	claim := func(ctx context.Context, phase string) error {
+		body, _ := json.Marshal(map[string]any{"Service": service, "Phase": phase, "PID": os.Getpid(), "Receipt": last.Receipt})
+		var next standing
+		if _, err := api(ctx, "PUT", path, body, &next); err != nil {
 			return err
+		} else if next.Role == "dismissed" && last.Role != next.Role {
+			log.Printf("shoal: %s was deregistered, and this process will not register it again", id)
+		} else if next.Maintenance != "" && last.Maintenance != next.Maintenance {
+			log.Printf("shoal: %s is in maintenance until an operator turns it off: %q", id, next.Maintenance)
 		}
-		return pass()
+		last = next
+		return nil
 	}
-	if err := add(); err != nil {
+	running, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
+	if err := claim(running, "ready"); err != nil {
 		stop()
 		return nil, nil, err
 	}
 	stopped, finish := context.WithCancel(context.Background())
 	go func() {
 		defer finish()
-		repeat(running, time.Second, func() error {
-			if err := pass(); err != errNotFound {
-				return err
-			}
-			return add()
-		})
+		repeat(running, time.Second, false, func() error { return claim(running, "ready") })
 		stop()
-		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 		defer cancel()
-		if _, err := api(ctx, "PUT", "agent/service/deregister/"+url.PathEscape(id), nil, nil); err != nil {
+		if claim(ctx, "draining") == nil {
+			time.Sleep(time.Second)
+		}
+		if _, err := api(ctx, "DELETE", path, nil, nil); err != nil {
 			log.Printf("shoal: cannot deregister %s: %v", id, err)
 		}
 	}()
 	return stopped, func() { stop(); <-stopped.Done() }, nil
+}
+
+// standing is the agent's response to a claim.
+type standing struct {
+	Receipt           json.RawMessage // goes back unchanged
+	Role, Maintenance string
 }
 
 // Service is the list of a service's instances. Goroutines can share it.
@@ -180,10 +220,12 @@ func byRank(entries []entry) (groups []group) {
 	return groups
 }
 
-// Follow follows a service until the result is dropped, and keeps the last list while the agent is away.
+// Follow follows a service until the result is dropped, and keeps the last list while the agent is away. If no agent
+// runs yet, the list starts empty. A missing permission is an error.
 func Follow(name string) (*Service, error) {
 	path, index := "health/service/"+url.PathEscape(name)+"?ranked&prefer=passing&wait=5s&index=", "0"
 	current := new(atomic.Pointer[[]group])
+	current.Store(new([]group))
 	ctx, stop := context.WithCancel(context.Background())
 	update := func() (err error) {
 		entries, before := []entry{}, index
@@ -199,11 +241,14 @@ func Follow(name string) (*Service, error) {
 		}
 		return nil
 	}
-	if err := update(); err != nil {
+	err := update()
+	if errors.Is(err, errRefused) || errors.Is(err, os.ErrPermission) {
 		stop()
 		return nil, err
+	} else if err != nil {
+		log.Printf("shoal: %v; %s has no instances until the agent responds", err, name)
 	}
-	go repeat(ctx, 5*time.Millisecond, update)
+	go repeat(ctx, 5*time.Millisecond, err != nil, update)
 	s := &Service{name: name, groups: current, failed: map[string]time.Time{}, random: rand.New(rand.NewSource(time.Now().UnixNano()))}
 	runtime.SetFinalizer(s, func(*Service) { stop() })
 	return s, nil
@@ -337,8 +382,18 @@ func isDialError(err error, address string) bool {
 // These SQLSTATEs mean a connection exception, or a Postgres server that is stopping or starting.
 var lostDatabase = regexp.MustCompile(`^(08|57P0[1-3])`)
 
+// The type and text of a broken HTTP/2 stream, or of gRPC's UNAVAILABLE. net/http does not export these types, and
+// this file does not import gRPC.
+var lostStream = regexp.MustCompile(`^(\S*http2\.?(Stream|GoAway|Connection)Error |\S+ http2: client connection lost$|` +
+	`\*status\.\w+ rpc error: code = (Unavailable |\w+ desc = stream terminated by RST_STREAM|Internal desc = unexpected EOF$))`)
+
 // isBroken reports whether err is from the transport. With HTTP, a bare EOF means only that the body was empty.
 func isBroken(err error, usesHTTP bool) bool {
+	for cause := err; cause != nil; cause = errors.Unwrap(cause) {
+		if lostStream.MatchString(fmt.Sprintf("%T %[1]v", cause)) {
+			return true
+		}
+	}
 	var database interface{ SQLState() string }
 	return errors.As(err, new(*net.OpError)) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, driver.ErrBadConn) ||
 		(usesHTTP && errors.As(err, new(*url.Error))) || (!usesHTTP && errors.Is(err, io.EOF)) ||
