@@ -4,6 +4,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"log"
@@ -42,17 +43,27 @@ func exchange(connection net.Conn) error {
 	return err
 }
 
+// charge makes a gRPC call. test_table.py adds the file that sets it, because this one may import only the standard library.
+var charge func(ctx context.Context, address string) error
+
+var http2 = &http.Transport{ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
+
 func request(ctx context.Context, address string) error {
 	if os.Args[1] == "net" {
 		return dial(ctx, address)
 	} else if os.Args[1] == "net-redialling" {
 		return redial(ctx, address)
+	} else if os.Args[1] == "grpc" {
+		return charge(ctx, address)
 	}
+	client, scheme := http.Client{Timeout: 2 * time.Second}, "http"
 	if os.Args[1] == "http-without-context" {
 		ctx = context.Background()
+	} else if os.Args[1] == "http2" {
+		client.Transport, scheme = http2, "https"
 	}
-	post, _ := http.NewRequestWithContext(ctx, "POST", "http://"+address+"/", nil)
-	response, err := (&http.Client{Timeout: 2 * time.Second}).Do(post)
+	post, _ := http.NewRequestWithContext(ctx, "POST", scheme+"://"+address+"/", nil)
+	response, err := client.Do(post)
 	if err != nil {
 		return err
 	}

@@ -1,13 +1,14 @@
 // The Node caller of test_table.py, which describes the input and the output.
 import { once } from "node:events";
 import { request } from "node:http";
+import { connect as connectHttp2 } from "node:http2";
 import { connect } from "node:net";
 import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
-import { follow } from "./shoal.mjs";
+import { follow } from "shoal-directory";
 
 const name = process.argv[2];
-const isBuiltIn = ["fetch", "http", "net"].includes(name);
+const isBuiltIn = ["fetch", "fetch-http2", "http", "http2", "net"].includes(name);
 const library = isBuiltIn ? null : (await import(name.replace(/-put$/, ""))).default;
 const method = "POST";
 const split = (address) => ({ host: address.split(":")[0], port: Number(address.split(":")[1]) });
@@ -16,6 +17,24 @@ const requests = {
   http: async (address, signal) => {
     const sent = request(`http://${address}/`, { method, signal }).on("error", () => {});
     return text((await once(sent.end(), "response"))[0]);
+  },
+  "fetch-http2": async (address, signal) => (await fetch(`https://${address}/`, { method, signal })).text(),
+  http2: async (address, signal) => {
+    const session = connectHttp2(`https://${address}`).on("error", () => {});
+    const stream = session.request({ ":method": method }, { signal }).end();
+    // When its connection closes, a stream ends without an error. Only these servers' trailers show that it is complete.
+    let isComplete = false;
+    stream.on("trailers", () => (isComplete = true));
+    await text(stream).finally(() => session.destroy());
+    if (!isComplete) throw Object.assign(new Error("closed"), { code: "ECONNRESET" });
+  },
+  "@grpc/grpc-js": async (address, signal) => {
+    const client = new library.Client(address, library.credentials.createInsecure());
+    const { promise, resolve, reject } = Promise.withResolvers();
+    const same = (bytes) => bytes;
+    const call = client.makeUnaryRequest("/Payment/Charge", same, same, Buffer.of(), (error) => (error ? reject(error) : resolve()));
+    signal.addEventListener("abort", () => call.cancel());
+    await promise.finally(() => client.close());
   },
   net: async (address, signal) => {
     const socket = connect({ ...split(address), signal }).on("error", () => {});

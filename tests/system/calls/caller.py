@@ -57,6 +57,31 @@ async def _with_httpx_async(address: Any, timeout: float) -> None:
         await client.post(f"http://{address}/", timeout=timeout)
 
 
+def _with_httpx_http2(address: Any, timeout: float) -> None:
+    with library().Client(http2=True, verify=False) as client:
+        client.post(f"https://{address}/", timeout=timeout)
+
+
+async def _with_httpx_http2_async(address: Any, timeout: float) -> None:
+    async with library().AsyncClient(http2=True, verify=False) as client:
+        await client.post(f"https://{address}/", timeout=timeout)
+
+
+def _with_grpc(address: Any, timeout: float) -> None:
+    with library().insecure_channel(str(address)) as channel:
+        channel.unary_unary("/Payment/Charge")(b"", timeout=timeout)
+
+
+def _with_grpc_stream(address: Any, timeout: float) -> None:
+    with library().insecure_channel(str(address)) as channel:
+        list(channel.unary_stream("/Payment/Charge")(b"", timeout=timeout))
+
+
+async def _with_grpc_async(address: Any, timeout: float) -> None:
+    async with library().aio.insecure_channel(str(address)) as channel:
+        await channel.unary_unary("/Payment/Charge")(b"", timeout=timeout)
+
+
 async def _with_aiohttp(address: Any, timeout: float, method: str = "POST") -> None:
     async with library().request(method, f"http://{address}/", timeout=library().ClientTimeout(timeout)) as response:
         await response.read()
@@ -70,14 +95,21 @@ def _with_httplib2(address: Any, timeout: float) -> None:
     library().Http(timeout=timeout).request(f"http://{address}/", "POST")
 
 
-def _with_connectrpc(address: Any, timeout: float) -> None:
+def _with_connectrpc(address: Any, timeout: float, **options: Any) -> None:
     empty = library("google.protobuf.empty_pb2").Empty
     method = library("connectrpc.method")
     codec = library("connectrpc.compat").google_protobuf_binary_codec()
-    client = library("connectrpc.client").ConnectClientSync(f"http://{address}", codec=codec, timeout_ms=timeout * 1000)
+    options |= {"codec": codec, "timeout_ms": int(timeout * 1000)}
+    client = library("connectrpc.client").ConnectClientSync(f"http://{address}", **options)
     kinds = {"idempotency_level": method.IdempotencyLevel.UNKNOWN, "stream_type": method.StreamType.UNARY}
     charge = method.MethodInfo(name="Charge", service_name="Payment", input=empty, output=empty, **kinds)
     client.execute_unary(request=empty(), method=charge)
+
+
+def _with_connectrpc_grpc(address: Any, timeout: float) -> None:
+    pyqwest = library("pyqwest")
+    client = pyqwest.SyncClient(pyqwest.SyncHTTPTransport(http_version=pyqwest.HTTPVersion.HTTP2))
+    _with_connectrpc(address, timeout, http_client=client, protocol=library("connectrpc.protocol").ProtocolType.GRPC)
 
 
 def _with_redis(address: Any, timeout: float, retries: int = 0) -> None:
@@ -115,7 +147,7 @@ def library(name: str = "") -> Any:
 
 
 def _call(name: str, *flags: str) -> None:
-    request = globals()[f"_with_{sys.argv[1].replace('-', '_').replace('.', '_')}"]
+    request = globals()["_with_" + sys.argv[1].replace("httpx2", "httpx").replace("-", "_").replace(".", "_")]
     with library("shoal").follow(name) as service:
         if inspect.iscoroutinefunction(request):
             run = library().run if request is _with_uvloop else asyncio.run
@@ -131,4 +163,4 @@ if __name__ == "__main__":
             _call(*line.split())
             print("ok", flush=True)
         except Exception as error:  # noqa: BLE001 - the test judges it
-            print(repr(error), flush=True)
+            print(" ".join(repr(error).split()), flush=True)

@@ -1,13 +1,18 @@
 """Servers that count the requests that they execute, and then fail in one way or respond."""
 
 import socket
+import ssl
 import struct
 import threading
 from contextlib import ExitStack, closing, suppress
 
+from . import frames
+
 # Packets to this address vanish.
 SILENT_HOST = "10.9.9.2"
-OK = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok"
+# Connect checks the type before it reads the body, and then needs a valid Protobuf message, which "hi" is.
+HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: application/proto\r\n"
+OK = HEAD + b"Connection: close\r\nContent-Length: 2\r\n\r\nhi"
 
 
 def redirect(target: str) -> bytes:
@@ -27,9 +32,10 @@ RESPONSES = {
     "resets": b"",
     "exits": b"",
     "hangs": b"",
-    "cuts the body": b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nok",
-    "cuts the last body": b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 9\r\n\r\nok",
-    "cuts between chunks": b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n",
+    "cuts the body": HEAD + b"Content-Length: 9\r\n\r\nok",
+    "cuts the last body": HEAD + b"Connection: close\r\nContent-Length: 9\r\n\r\nok",
+    "cuts between chunks": HEAD + b"Transfer-Encoding: chunked\r\n\r\n2\r\nok\r\n",
+    "cuts the last chunks": HEAD + b"Connection: close\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n",
     "cuts the status line": b"HTTP/1.",
     "redirects to a closed port": redirect("http://127.0.0.1:2/"),
     "redirects to a silent host": redirect(f"http://{SILENT_HOST}/"),
@@ -43,8 +49,10 @@ UNSENT = ["refuses", "refuses by name", "is silent"]
 class CountingServer:
     """One instance. Its `executions` counts the requests that have arrived."""
 
-    def __init__(self, protocol: str, behaviour: str, cleanup: ExitStack) -> None:
+    def __init__(self, protocol: str, behaviour: str, cleanup: ExitStack, tls: ssl.SSLContext) -> None:
         self.executions = 0
+        self._tls = tls if protocol == "http2" else None
+        self._serve = self._serve_streams if protocol in ("http2", "grpc") else self._serve_one_request
         self._behaviour = behaviour
         self._read_request = {"postgres": self._read_postgres, "redis": self._read_redis}.get(protocol, self._read_http)
         self._success = {"postgres": postgres(b"C", b"INSERT 0 1\0") + READY, "redis": b":1\r\n"}.get(protocol, OK)
@@ -66,18 +74,39 @@ class CountingServer:
             while True:
                 threading.Thread(target=self._serve, args=[self._listener.accept()[0]], daemon=True).start()
 
-    def _serve(self, connection: socket.socket) -> None:
+    def _serve_one_request(self, connection: socket.socket) -> None:
         with closing(connection), suppress(OSError):
             if not self._read_request(connection):
                 return
-            self.executions += 1
-            if self._behaviour.endswith("exits"):
-                self._stop_listening()
-            if self._behaviour == "resets":
-                connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            self._execute(connection)
             connection.sendall(RESPONSES.get(self._behaviour, self._success))
             while self._behaviour in ("hangs", "responds") and connection.recv(9999):
                 pass
+
+    def _serve_streams(self, plain: socket.socket) -> None:
+        with suppress(OSError), self._tls.wrap_socket(plain, server_side=True) if self._tls else plain as connection:
+            frames.greet(connection)
+            while True:
+                stream = frames.read_request(connection)
+                if self._behaviour != "refuses the stream":
+                    self._execute(connection)
+                if self._behaviour in frames.STREAM_RESPONSES:
+                    connection.sendall(frames.STREAM_RESPONSES[self._behaviour](stream))
+                if self._behaviour in ("resets", "exits"):
+                    return
+                if self._behaviour.endswith("closes"):
+                    # Closing with unread frames would reset the connection instead.
+                    connection.shutdown(socket.SHUT_WR)
+                    while connection.recv(9999):
+                        pass
+                    return
+
+    def _execute(self, connection: socket.socket) -> None:
+        self.executions += 1
+        if self._behaviour.endswith("exits"):
+            self._stop_listening()
+        if self._behaviour == "resets":
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
     @staticmethod
     def _read_http(connection: socket.socket) -> object:

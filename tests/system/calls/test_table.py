@@ -6,6 +6,7 @@ standby that works, so the first try is certain to meet the failure.
 """
 
 import shutil
+import ssl
 import subprocess
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -15,20 +16,47 @@ import pytest
 
 from system.harness import ROOT, Agent, programs
 
+from .frames import APPLICATION_ERRORS, STREAM_FAILURES
 from .servers import RESPONSES, SILENT_HOST, UNSENT, CountingServer
 
 pytestmark = pytest.mark.release
 
 HERE = Path(__file__).parent
-NODE_PACKAGES = ["axios@1.23.0", "got@16.4.0", "node-fetch@3.3.2", "pg@8.23.1", "undici@8.14.1"]
+NODE_PACKAGES = ["@grpc/grpc-js@1.14.7", "axios@1.23.0", "got@16.4.0", "node-fetch@3.3.2", "pg@8.23.1", "undici@8.14.1"]
 BROKEN = ["closes", "resets", "exits"]
 FAILURES = {
     "http": [*UNSENT, *(kind for kind in RESPONSES if "Postgres" not in kind)],
+    "http2": [*UNSENT, *BROKEN, "hangs", *STREAM_FAILURES],
+    "grpc": [*UNSENT, *BROKEN, "hangs", *STREAM_FAILURES, "returns UNAVAILABLE", *APPLICATION_ERRORS],
     "tcp": [*UNSENT, *BROKEN, "hangs"],
     "redis": [*UNSENT, *BROKEN, "hangs"],
     "postgres": [*UNSENT, *BROKEN, "shuts Postgres down"],
 }
 REFUSALS = ("refuses", "refuses by name")
+GO_GRPC = """package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/golang/protobuf/ptypes/empty"
+	"google.golang.org/grpc"
+)
+
+func init() {
+	charge = func(ctx context.Context, address string) error {
+		connection, err := grpc.Dial(address, grpc.WithInsecure())
+		if err != nil {
+			return err
+		}
+		defer connection.Close()
+		if err := connection.Invoke(ctx, "/Payment/Charge", new(empty.Empty), new(empty.Empty)); err != nil {
+			return fmt.Errorf("cannot charge: %w", err)
+		}
+		return nil
+	}
+}
+"""
 
 
 @dataclass(frozen=True)
@@ -48,7 +76,9 @@ class Library:
 
 LIBRARIES = [
     *(Library("python", name) for name in ("http.client", "urllib", "urllib3", "requests", "httpx", "httpx-async")),
-    Library("python", "aiohttp"),
+    *(Library("python", name) for name in ("httpx2", "httpx2-async", "aiohttp")),
+    *(Library("python", f"{name}-http2{mode}", "http2") for name in ("httpx", "httpx2") for mode in ("", "-async")),
+    *(Library("python", name, "grpc", proves=()) for name in ("grpc", "grpc-stream", "grpc-async", "connectrpc-grpc")),
     Library("python", "urllib3-put", repeats=True),
     Library("python", "aiohttp-put", repeats=True),
     Library("python", "socket", "tcp", proves=REFUSALS),
@@ -59,13 +89,17 @@ LIBRARIES = [
     Library("python", "psycopg2", "postgres", proves=()),
     Library("python", "asyncpg", "postgres"),
     Library("python", "httplib2", proves=(), repeats=True, is_known=False),
-    Library("python", "connectrpc", proves=(), is_known=False),
+    Library("python", "connectrpc", proves=()),
     *(Library("node", name, proves=REFUSALS) for name in ("fetch", "http", "undici", "node-fetch", "axios", "got")),
     Library("node", "got-put", proves=REFUSALS, repeats=True),
+    *(Library("node", name, "http2", proves=REFUSALS) for name in ("fetch-http2", "http2")),
+    Library("node", "@grpc/grpc-js", "grpc", proves=()),
     Library("node", "net", "tcp", proves=REFUSALS),
     Library("node", "pg", "postgres", proves=REFUSALS),
     Library("go", "http"),
     Library("go", "http-without-context", proves=(), exempt=("cuts the status line",)),
+    Library("go", "http2", "http2"),
+    Library("go", "grpc", "grpc", proves=()),
     Library("go", "net", "tcp"),
     Library("go", "net-redialling", "tcp", proves=(), repeats=True),
     Library("rust", "reqwest", proves=REFUSALS),
@@ -85,32 +119,64 @@ def agent(module_sandbox):
 
 
 @pytest.fixture(scope="module")
-def commands(module_sandbox):
-    """The command line of each client's caller."""
-    programs.debian("go:golang-go")
-    packages, work = ROOT / "target/tools/node-callers", module_sandbox.home
+def tls(module_sandbox):
+    """The context of the servers that speak only HTTP/2. Their certificate is `server.crt`."""
+    programs.debian("openssl")
+    module_sandbox.shell(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout server.key -out server.crt"
+        " -subj /CN=server -addext subjectAltName=IP:127.0.0.1"
+    )
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(module_sandbox.home / "server.crt", module_sandbox.home / "server.key")
+    context.set_alpn_protocols(["h2"])
+    return context
+
+
+# Each of the next four builds a client's caller when a row first needs it, and returns its command line.
+@pytest.fixture(scope="module")
+def python():
+    interpreter = programs.venv(HERE / "requirements.txt") / "bin/python"
+    return ["env", f"PYTHONPATH={ROOT}/clients/python/src", interpreter, "-B", HERE / "caller.py"]
+
+
+@pytest.fixture(scope="module")
+def node(module_sandbox):
+    packages, home = ROOT / "target/tools/node-callers", module_sandbox.home
     programs.outside("npm", "install", "--prefix", packages, "--prefer-offline", "--ignore-scripts", *NODE_PACKAGES)
-    (work / "node_modules").symlink_to(packages / "node_modules")
-    (work / "shoal").mkdir()
+    # Node finds the libraries in the parent directory, so the shared copy of them never contains the client.
+    (home / "node_modules").symlink_to(packages / "node_modules")
+    work = home / "node"
+    work.mkdir()
+    programs.node_client(work)
+    return ["env", f"NODE_EXTRA_CA_CERTS={home}/server.crt", "node", shutil.copy(HERE / "caller.mjs", work)]
+
+
+@pytest.fixture(scope="module")
+def go(module_sandbox):
+    programs.debian("go:golang-go", "golang-google-grpc-dev")
+    gopath = module_sandbox.home / "go"
+    work = gopath / "src/example.com/cart"
+    (work / "shoal").mkdir(parents=True)
     shutil.copy(ROOT / "docs/examples/shoal.go", work / "shoal")
-    for file in ROOT / "docs/examples/shoal.mjs", HERE / "caller.mjs", HERE / "caller.go":
-        shutil.copy(file, work)
-    (work / "go.mod").write_text("module example.com/cart\n\ngo 1.19\n")
-    subprocess.run(["go", "build", "-buildvcs=false", "-o", "cart", "caller.go"], cwd=work, check=True)
+    shutil.copy(HERE / "caller.go", work)
+    (work / "grpc.go").write_text(GO_GRPC)
+    settings = {"GO111MODULE": "off", "CGO_ENABLED": "0", "GOPATH": f"{gopath}:/usr/share/gocode"}
+    module_sandbox.run("go", "build", "-o", work / "cart", "example.com/cart", env=settings, timeout_s=600)
+    return [work / "cart"]
+
+
+@pytest.fixture(scope="module")
+def rust():
     programs.outside("cargo", "build", "--locked", "--package=caller", "--examples")
-    python = programs.venv(HERE / "requirements.txt") / "bin/python"
-    return {
-        "python": ["env", f"PYTHONPATH={ROOT}/clients/python/src", python, "-B", HERE / "caller.py"],
-        "node": ["node", work / "caller.mjs"],
-        "go": [work / "cart"],
-        "rust": [ROOT / "target/debug/examples/caller"],
-    }
+    return [ROOT / "target/debug/examples/caller"]
 
 
 def judge(library, failure, is_idempotent, outcome):
     """Whether the outcome is right. It is the caller's result, and the executions of the primary and the standby."""
     result, primary, standby = outcome
-    if failure in UNSENT:
+    if failure in APPLICATION_ERRORS:
+        return result != "ok" and (primary, standby) == (1, 0)
+    if failure in (*UNSENT, "refuses the stream"):
         is_retried = failure in library.proves or (is_idempotent and library.is_known)
         return primary == 0 and ((result, standby) == ("ok", 1) if is_retried else standby <= 1)
     if not is_idempotent:
@@ -121,8 +187,8 @@ def judge(library, failure, is_idempotent, outcome):
 
 
 @pytest.mark.parametrize("library", LIBRARIES, ids=lambda library: f"{library.client}-{library.name}")
-def test_request_runs_once_unless_it_is_idempotent(agent, commands, library):
-    command = ["env", f"SHOAL_SOCKET={agent.socket}", *commands[library.client], library.name]
+def test_request_runs_once_unless_it_is_idempotent(request, agent, tls, library):
+    command = ["env", f"SHOAL_SOCKET={agent.socket}", *request.getfixturevalue(library.client), library.name]
     wrong = []
     with ExitStack() as cleanup:
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
@@ -130,7 +196,7 @@ def test_request_runs_once_unless_it_is_idempotent(agent, commands, library):
         cleanup.callback(caller.kill)
         failures = [failure for failure in FAILURES[library.protocol] if failure not in library.exempt]
         for failure, is_idempotent in ((failure, flag) for failure in failures for flag in (False, True)):
-            servers = [CountingServer(library.protocol, kind, cleanup) for kind in (failure, "responds")]
+            servers = [CountingServer(library.protocol, kind, cleanup, tls) for kind in (failure, "responds")]
             name = f"s{servers[0].port}"
             for priority, server in enumerate(servers):
                 instance = {"ID": f"s{server.port}", "Address": server.host, "Port": server.port, "Priority": priority}
