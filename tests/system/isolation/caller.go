@@ -68,9 +68,11 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	stopped, deregister, err := shoal.Register("cart", 8080)
-	if err != nil {
-		log.Fatal(err)
+	stopped, deregister := context.Background(), func() {}
+	if os.Getenv("ONLY_FOLLOW") == "" {
+		if stopped, deregister, err = shoal.Register("cart", 8080); err != nil {
+			log.Fatal(err)
+		}
 	}
 	defer deregister()
 	if len(os.Args) > 1 {
