@@ -119,6 +119,9 @@ func repeat(ctx context.Context, pause time.Duration, failing bool, step func() 
 // signal.NotifyContext, the first signal no longer kills the process: shut down when stopped is done.
 func Register(name string, port int) (stopped context.Context, deregister func(), err error) {
 	id := fmt.Sprintf("%s-%d", name, port)
+	if passesWithoutHolder(id) {
+		id = fmt.Sprintf("%s:%d", name, port) // that process would deregister this one too
+	}
 	path := fmt.Sprint("shoal/holders/", new(maphash.Hash).Sum64()>>1|1) // each Hash has a random seed
 	check := map[string]string{"CheckID": "service:" + id, "TTL": "10s", "DeregisterCriticalServiceAfter": "1h"}
 	service := map[string]any{"ID": id, "Name": name, "Port": port, "Check": check}
@@ -156,6 +159,21 @@ func Register(name string, port int) (stopped context.Context, deregister func()
 		}
 	}()
 	return stopped, func() { stop(); <-stopped.Done() }, nil
+}
+
+// passesWithoutHolder reports whether another process keeps this instance alive with a plain registration.
+func passesWithoutHolder(id string) bool {
+	var held []struct{ ID string }
+	_, err := api(context.Background(), "GET", "agent/health/service/id/"+url.PathEscape(id), nil, nil)
+	if err == nil {
+		_, err = api(context.Background(), "GET", "shoal/holders", nil, &held)
+	}
+	for _, instance := range held {
+		if instance.ID == id {
+			return false
+		}
+	}
+	return err == nil
 }
 
 // standing is the agent's response to a claim.

@@ -5,7 +5,7 @@ import { Balancer } from "./balancer.ts";
 import { type Change, type HealthEntry, type Instance, rankedPath, readInstance } from "./catalog.ts";
 import { Choices } from "./choices.ts";
 import { claimFor, type RegisterOptions, ttlCheck } from "./definition.ts";
-import { UnknownServiceError } from "./errors.ts";
+import { AgentTimeoutError, NoAgentError, UnknownServiceError } from "./errors.ts";
 import { Registration } from "./registration.ts";
 import { Route } from "./route.ts";
 import { AgentTransport, asJson, parse } from "./transport.ts";
@@ -44,6 +44,19 @@ function lookupPath(name: string, options: LookupOptions): string {
   return rankedPath(name, options.tag);
 }
 
+/** Whether a process keeps this instance alive without being a holder, as the manual's plain registration does. */
+async function passesWithoutHolder(agent: AgentTransport, id: string, signal: AbortSignal | undefined): Promise<boolean> {
+  try {
+    const health = await agent.send({ path: `/v1/agent/health/service/id/${quoted("the name", id)}`, signal });
+    const hasTtl = parse(health, ({ Checks }: { Checks: { Type: string }[] }) => Checks.some(({ Type }) => Type === "ttl"));
+    const held = await agent.send({ path: "/v1/shoal/holders", signal });
+    return hasTtl && parse(held, (all: { ID: string }[]) => all.every(({ ID }) => ID !== id));
+  } catch (error) {
+    if (error instanceof NoAgentError || error instanceof AgentTimeoutError) throw error;
+    return false;
+  }
+}
+
 /** Talks to one agent. Each function of the package is the method of a client with the defaults. */
 export class Client {
   readonly #options: ClientOptions;
@@ -72,8 +85,13 @@ export class Client {
    * once your server listens. It rejects if no agent responds.
    */
   async register(name: string, port: number, options: RegisterOptions = {}): Promise<Registration> {
-    const claim = claimFor(name, port, options);
-    return Registration.start(this.#agent(), name, claim, options.signal);
+    const agent = this.#agent();
+    let claim = claimFor(name, port, options);
+    // A holder joins the instance at its port, and would be dismissed when that instance's process deregisters it.
+    if (!options.id && !options.singleWriter && (await passesWithoutHolder(agent, `${name}-${port}`, options.signal))) {
+      claim = claimFor(name, port, { ...options, id: `${name}:${port}` });
+    }
+    return Registration.start(agent, name, claim, options.signal);
   }
 
   /**

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { describe, test } from "node:test";
 import { InvalidArgumentError, NoAgentError, UnknownServiceError } from "shoal-directory";
-import { eventually, seeded, shoal, startHost, watchProcess } from "./support.ts";
+import { eventually, put, seeded, shoal, startHost, watchProcess } from "./support.ts";
 
 const statuses = async (client) => (await client.instances("web")).map(({ status }) => status);
 
@@ -73,6 +73,17 @@ test("heartbeats outlast the agent, a drain outlasts the program, and a deregist
   await shoal(host, "deregister", "web");
   await eventually(() => assert.match(warnings.at(-1), /web was deregistered by somebody else/));
   assert.deepEqual(await statuses(client), []);
+});
+
+test("a plain registration at the same port does not take the holders with it", async (t) => {
+  const { host, client } = await startHost(t);
+  await put(host, 80, { ID: "web-80", Address: "", Check: { TTL: "1h", Status: "passing", DeregisterCriticalServiceAfter: "1h" } });
+  await using first = await client.register("web", 80);
+  await client.deregisterService("web-80");
+
+  await using second = await client.register("web", 80);
+
+  assert.deepEqual([first.id, await statuses(client)], [second.id, ["passing"]]);
 });
 
 test("a service can send its own heartbeats", async (t) => {

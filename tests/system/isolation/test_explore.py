@@ -169,8 +169,8 @@ def test_only_faults_that_close_no_connection_take_the_sticky_client_down(user):
 def test_examples_of_the_manual_raise_no_alarm(user, example):
     shutil.copytree(ROOT / "docs/examples", user.home, dirs_exist_ok=True, copy_function=shutil.copy)
     user.home.chmod(0o755)
-    for page, name in ("testing.md", "shop.py"), ("any-language.md", "cart.mjs"):
-        text = (ROOT / "docs" / page).read_text()
+    for page, name in ("docs/testing.md", "shop.py"), ("clients/node/README.md", "cart.ts"):
+        text = (ROOT / page).read_text()
         (user.home / name).write_text(re.search(rf"\n((?:#|//) {name}\n.*?)```", text, re.DOTALL)[1])
     (location,) = Page.read("docs/rendering.md").section("Timeouts for nginx", level=3).blocks("nginx")
     (user.home / "nginx.sh").write_text(NGINX.format(location=location))
@@ -180,7 +180,8 @@ def test_examples_of_the_manual_raise_no_alarm(user, example):
     match example:
         case "node":
             user.environment["PATH"] += f":{Path(shutil.which('node')).parent}"
-            write_file(user, "node cart.mjs", "{ url = 'http://web:8080/' }")
+            programs.node_client(user.home)
+            write_file(user, "node cart.ts", "{ url = 'http://web:8080/' }")
         case "python":
             write_file(user, "python shop.py", "{ url = 'http://web/', method = 'POST' }")
         case _:

@@ -224,17 +224,28 @@ def test_restarted_program_passes_at_once_and_exit_deregisters(cluster, start):
         process = start().process
         assert a.client.resolve("cart")
         process.communicate(last_input, PATIENCE_S)
-        assert a.client.instances("cart") == []
+        # What remains is the killed holder's.
+        assert [instance.status for instance in a.client.instances("cart")] == ["critical"]
 
 
-def test_agent_may_die_and_lose_the_instance(cluster, start):
+def test_process_with_a_plain_registration_does_not_take_its_successor_with_it(cluster, start):
+    a = cluster.hosts[0]
+    run_on(a, "shoal", "register", "cart", "--id=cart-8080", "--port=8080", "--check-ttl=1h", "--status=passing")
+    start(ID="")
+
+    run_on(a, "shoal", "deregister", "cart-8080")
+
+    assert a.client.resolve("cart") == [(a.ip, 8080)]
+
+
+def test_heartbeats_and_the_list_outlast_a_crash_of_the_agent(cluster, start):
     a, b, _ = cluster.hosts
     serve(cluster)
     caller = start()
     a.kill_agent()
     assert set(caller.results("200", 40)) == {"b", "c"}
     a.start_agent()
-    run_on(a, "shoal", "deregister", "cart-8080")
+    run_on(a, "shoal", "heartbeat", "cart-8080", "--status", "critical")
     a.wait_for("cart")
     run_on(b, "shoal", "maintenance", "on")
     poll_equal("the result", lambda: caller.results("200"), {"c": 20})
@@ -247,16 +258,20 @@ def test_follows_on_after_a_hung_connection_an_error_and_a_lower_index(user, sta
     class FakeAgent(BaseHTTPRequestHandler):
         def do_PUT(self):
             self.rfile.read(int(self.headers.get("Content-Length", 0)))
-            self.wfile.write(b"HTTP/1.0 200 OK\r\n\r\n")
+            self.wfile.write(b'HTTP/1.0 200 OK\r\n\r\n{"Receipt": {"ID": "cart"}, "TTLSeconds": 10}')
 
         def do_GET(self):
+            if self.path.startswith("/v1/agent/"):
+                self.wfile.write(b"HTTP/1.0 404 -\r\n\r\n")
+                return
             asked.append(int(self.path.rpartition("index=")[2]))
             if not (script and (response := script.pop(0))):
                 self.wfile.write(b"HTTP/1.0 200 OK\r\nContent-Length: 9\r\n\r\n[")
                 finished.wait()
                 return
             status, index = response
-            body = json.dumps([{"Node": {"Address": "node"}, "Service": {"Address": "", "Port": index}, "Rank": 0}])
+            service = {"Address": "", "Port": index}
+            body = json.dumps([{"Node": {"Address": "node"}, "Service": service, "Checks": [], "Rank": 0, "Weight": 1}])
             self.wfile.write(f"HTTP/1.0 {status} -\r\nX-Consul-Index: {index}\r\n\r\n{body}".encode())
 
     path = user.home / "fake.sock"

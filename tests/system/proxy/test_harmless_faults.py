@@ -64,7 +64,10 @@ def test_server_that_accepts_nothing_is_not_reset_because_its_agent_has_crashed(
 
     assert connection.ask("occupy") == "a"
     a.agent.kill()
-    poll("the port checks find it hung", lambda: "hung" in cluster.app.agent.text("GET", "/v1/health/service/pair?ranked"))
+    poll(
+        "the port checks find it hung",
+        lambda: "hung" in cluster.app.agent.text("GET", "/v1/health/service/pair?ranked"),
+    )
     hold_open({"busy": connection}, 3)
 
     assert (connection.ask(), proxy.ask(), proxy.failovers()) == ("a", "b", [])
