@@ -1,5 +1,5 @@
 // A list of instances that follows a service, for programs that choose one for each request.
-import { EventEmitter } from "node:events";
+import { EventEmitter, getEventListeners } from "node:events";
 import { invalid, milliseconds } from "./arguments.ts";
 import { type Change, compare, type Instance } from "./catalog.ts";
 import type { Choices } from "./choices.ts";
@@ -52,6 +52,10 @@ class AvoidedAddresses {
   delete(address: string): void {
     this.#until.delete(address);
   }
+}
+
+function expire(deadline: AbortController): void {
+  deadline.abort(new DOMException("The operation was aborted due to timeout", "TimeoutError"));
 }
 
 /** The lists that have had a listener, which may be all that refers to them. */
@@ -138,7 +142,10 @@ export class Balancer extends EventEmitter<{ change: [change: Change] }> impleme
     return this.#known instanceof ShoalError ? [] : this.#known.addresses;
   }
 
-  /** Returns the address of one healthy instance, at random by weight. An avoided one is chosen only if there is no other. */
+  /**
+   * Returns the address of one healthy instance, at random by weight. One that you have passed to `avoid` is chosen only if there is no
+   * other. The failures of `call` do not count, because they would send you to a standby.
+   */
   choose(): string {
     const choices = this.#choices();
     const address = choices.pick((candidate) => Number(this.#avoided.has(candidate)), true);
@@ -179,7 +186,10 @@ export class Balancer extends EventEmitter<{ change: [change: Change] }> impleme
       const isTrial = this.#failed.renew(address, Math.max(AVOID_MS, timeout));
       const record: TryRecord = { address, hasConnected: false };
       const started = performance.now();
-      const timedOut = AbortSignal.timeout(timeout);
+      // `AbortSignal.timeout` would leave a timer and a finalizer for each call, which make every garbage collection slow.
+      const deadline = new AbortController();
+      const timer = setTimeout(expire, timeout, deadline).unref();
+      const timedOut = deadline.signal;
       const signal = cancelled ? AbortSignal.any([timedOut, cancelled]) : timedOut;
       try {
         const result = await (idempotent ? request(address, signal) : recordConnections(record, () => request(address, signal)));
@@ -195,6 +205,9 @@ export class Balancer extends EventEmitter<{ change: [change: Change] }> impleme
         this.#failed.add(address, AVOID_MS);
         if (kind !== "unsent" && !idempotent) throw error;
         lastError = error;
+      } finally {
+        // A body that is read after the call must not hang either.
+        if (!getEventListeners(signal, "abort").length) clearTimeout(timer);
       }
     }
   }

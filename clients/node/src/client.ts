@@ -48,9 +48,9 @@ function lookupPath(name: string, options: LookupOptions): string {
 async function passesWithoutHolder(agent: AgentTransport, id: string, signal: AbortSignal | undefined): Promise<boolean> {
   try {
     const health = await agent.send({ path: `/v1/agent/health/service/id/${quoted("the name", id)}`, signal });
-    const hasTtl = parse(health, ({ Checks }: { Checks: { Type: string }[] }) => Checks.some(({ Type }) => Type === "ttl"));
+    const hasTtl = parse(health.body, ({ Checks }: { Checks: { Type: string }[] }) => Checks.some(({ Type }) => Type === "ttl"));
     const held = await agent.send({ path: "/v1/shoal/holders", signal });
-    return hasTtl && parse(held, (all: { ID: string }[]) => all.every(({ ID }) => ID !== id));
+    return hasTtl && parse(held.body, (all: { ID: string }[]) => all.every(({ ID }) => ID !== id));
   } catch (error) {
     if (error instanceof NoAgentError || error instanceof AgentTimeoutError) throw error;
     return false;
@@ -130,7 +130,7 @@ export class Client {
     const { tag, signal } = options;
     const path = `/v1/shoal/resolve/${quoted("the name", name)}${tag === undefined ? "" : `?tag=${quoted("tag", tag)}`}`;
     const response = await this.#agent().send({ path, signal });
-    return parse(response, (rows: { address: string; port: number }[]) => rows.map((row) => joinAddress(row.address, row.port)));
+    return parse(response.body, (rows: { address: string; port: number }[]) => rows.map((row) => joinAddress(row.address, row.port)));
   }
 
   /** Resolves with the address of one healthy instance, at random by weight. */
@@ -147,7 +147,8 @@ export class Client {
   }
 
   async #instances(path: string, { signal }: AbortOptions): Promise<Instance[]> {
-    return parse(await this.#agent().send({ path, signal }), (entries: HealthEntry[]) => entries.map(readInstance));
+    const response = await this.#agent().send({ path, signal });
+    return parse(response.body, (entries: HealthEntry[]) => entries.map(readInstance));
   }
 
   /**

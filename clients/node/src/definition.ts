@@ -58,6 +58,13 @@ export function claimFor(name: string, port: number, options: RegisterOptions): 
   if (!Array.isArray(tags)) throw invalid("tags", tags, "an array of strings");
   if (!Array.isArray(checks)) throw invalid("checks", checks, "an array of objects");
   const meta = { ...options.meta };
+  for (const [key, value] of Object.entries(meta)) {
+    if (value !== undefined && typeof value !== "string") throw invalid(`meta.${key}`, value, "a string");
+  }
+  // The agent would read a number as nanoseconds.
+  for (const [field, value] of checks.flatMap((check) => Object.entries(check ?? {}))) {
+    if (/^(interval|timeout|ttl)$/i.test(field) && typeof value === "number") throw invalid(field, value, 'a string such as "5s"');
+  }
   if (priority) meta["shoal-priority"] = String(priority);
   if (options.allInstances) meta["shoal-all-instances"] = "true";
   if (options.singleWriter) meta["shoal-single-writer"] = "true";

@@ -34,6 +34,8 @@ const BROKEN_CONNECTIONS = [
   /^(Connection terminated unexpectedly|Connection is closed\.|Socket closed unexpectedly|stream has been aborted)$/,
 ];
 const GRPC_UNAVAILABLE = 14;
+/** What grpc-js itself says about a reset stream, and about the caller's own deadline. */
+const GRPC_TRANSPORT_DETAILS = /^(Received RST_STREAM|Call cancelled$|Deadline exceeded after )/;
 
 function causesOf(error: unknown): ErrorFields[] {
   const causes: ErrorFields[] = [];
@@ -48,7 +50,7 @@ function causesOf(error: unknown): ErrorFields[] {
 function isBrokenConnection({ name, code, message, details }: ErrorFields): boolean {
   // Other libraries have numeric codes too.
   if (typeof code === "number" && (typeof details === "string" || name === "ConnectError")) {
-    return code === GRPC_UNAVAILABLE || String(details).startsWith("Received RST_STREAM");
+    return code === GRPC_UNAVAILABLE || GRPC_TRANSPORT_DETAILS.test(String(details));
   }
   return [code, name, message].some((text) => typeof text === "string" && BROKEN_CONNECTIONS.some((known) => known.test(text)));
 }

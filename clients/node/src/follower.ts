@@ -8,8 +8,10 @@ import { type AgentTransport, parse } from "./transport.ts";
 /** Changes within this time share one request. */
 const PAUSE_MS = 5;
 /** After a change, the pause grows with the list, so that a deployment cannot take the application's core. */
-const PAUSE_MS_PER_INSTANCE = 0.05;
+const PAUSE_MS_PER_INSTANCE = 0.1;
 const RETRY_PAUSE_MS = 250;
+/** This cannot occur inside a JSON string, where quotes are escaped, and no nested object of an entry begins so. */
+const ENTRY_START = '{"Node":{';
 
 export class ServiceFollower {
   readonly #agent: AgentTransport;
@@ -19,7 +21,8 @@ export class ServiceFollower {
   /** 0 unless the last request has succeeded. */
   #index = "0";
   #pause = 0;
-  #body: Buffer | undefined;
+  #body: string | undefined;
+  #parsed = new Map<string, Instance>();
   #hasWarned = false;
 
   constructor(agent: AgentTransport, name: string, path: string, signal: AbortSignal | undefined) {
@@ -37,14 +40,29 @@ export class ServiceFollower {
     this.#index = "0";
     this.#pause = RETRY_PAUSE_MS;
     const response = await this.#agent.send({ path: this.#path + before, signal: this.#signal, isBackground, isBlocking: true });
-    const isSame = this.#body?.equals(response.body);
-    const instances = isSame ? undefined : parse(response, (entries: HealthEntry[]): Instance[] => entries.map(readInstance));
+    const instances = this.#body === response.body ? undefined : this.#read(response.body);
     this.#body = response.body;
     this.#index = String(response.headers["x-consul-index"] ?? 0);
     if (this.#index !== "0") this.#pause = PAUSE_MS + (before === "0" ? 0 : PAUSE_MS_PER_INSTANCE * (instances?.length ?? 0));
     if (this.#hasWarned) this.#agent.warn(`the instances of ${this.#name} are current again`);
     this.#hasWarned = false;
     return instances && new Choices(instances);
+  }
+
+  /** Parses only the entries that differ from the last version's. */
+  #read(body: string): Instance[] {
+    const [head = "", ...entries] = body.split(ENTRY_START);
+    if (!entries.length || head !== "[") return parse(body, (all: HealthEntry[]) => all.map(readInstance));
+    const parsed = new Map<string, Instance>();
+    const instances = entries.map((entry) => {
+      // Each entry ends with the list's comma or bracket.
+      const text = entry.slice(0, entry.lastIndexOf("}") + 1);
+      const instance = this.#parsed.get(text) ?? parse(ENTRY_START + text, readInstance);
+      parsed.set(text, instance);
+      return instance;
+    });
+    this.#parsed = parsed;
+    return instances;
   }
 
   /** Warns once in each outage. */

@@ -83,7 +83,7 @@ export class Registration implements AsyncDisposable {
       const expected = "expected a Shoal agent of version 0.7.0 or later";
       throw error instanceof UnknownServiceError ? new ShoalError(`the server responds to a claim with 404: ${expected}`) : error;
     });
-    const standing = parse(response, (json: ClaimStanding) => ({ ...json, id: json.Receipt.ID }));
+    const standing = parse(response.body, (json: ClaimStanding) => ({ ...json, id: json.Receipt.ID }));
     const { id, Receipt, Maintenance } = standing;
     this.#standing = standing;
     this.#id = id;

@@ -29,12 +29,16 @@ export function connectionTo(address: string): { socketPath: string } | { host: 
 }
 
 export function noAgentAt(address: string, cause: Error): NoAgentError {
-  const remedy = "start one on this host with `shoal agent`, or set SHOAL_SOCKET to the socket of a running one";
-  return new NoAgentError(`no agent at ${address} (${"code" in cause ? cause.code : cause.message}): ${remedy}`, { cause });
+  const remedy = /^[^/]+:\d+$/.test(address)
+    ? `expected the path of a socket, or tcp://${address}`
+    : "start one on this host with `shoal agent`, or set SHOAL_SOCKET to the socket of a running one";
+  // A mock of the network explains itself only in its message.
+  const why = "syscall" in cause && "code" in cause ? cause.code : cause.message;
+  return new NoAgentError(`no agent at ${address} (${why}): ${remedy}`, { cause });
 }
 
 function noSocketAt(path: string): NoAgentError {
-  return noAgentAt(path, Object.assign(new Error("the socket does not exist"), { code: "ENOENT" }));
+  return noAgentAt(path, new Error("no such socket"));
 }
 
 /** An agent writes to its socket's lock file when it stops for a restart. */

@@ -33,8 +33,8 @@ export function closeAtShutdown(registration: OpenRegistration): void {
   open.add(registration);
   if (open.size === 1) process.on("exit", releaseAll);
   for (const signal of SIGNALS) {
-    // Libraries such as signal-exit act only if theirs is the last listener, so ours runs first and is gone by then.
-    if (!process.listeners(signal).includes(closeAll)) process.prependOnceListener(signal, closeAll);
+    // Libraries such as signal-exit act only if theirs is the last listener, so ours runs first and removes itself.
+    if (!process.listeners(signal).includes(closeAll)) process.prependListener(signal, closeAll);
   }
 }
 
@@ -45,7 +45,7 @@ export function noteClosed(registration: OpenRegistration): void {
 }
 
 function closeAll(signal: NodeJS.Signals): void {
-  let isFatal = process.listenerCount(signal) === 0;
+  let isFatal = process.listenerCount(signal) === 1;
   // A handler may end the process by sending it the signal again, before any request of ours could leave.
   const kill = process.kill;
   let isEmitting = true;
@@ -58,10 +58,13 @@ function closeAll(signal: NodeJS.Signals): void {
   const noteRepetition = (): void => {
     isFatal ||= process.listenerCount(signal) === 1;
   };
+  // Without any listener, even for a moment, that repetition would kill the process.
+  if (isFatal) process.on(signal, noteRepetition);
+  process.off(signal, closeAll);
   process.nextTick(async () => {
     isEmitting = false;
     process.kill = kill;
-    process.prependListener(signal, noteRepetition);
+    if (!process.listeners(signal).includes(noteRepetition)) process.prependListener(signal, noteRepetition);
     await closed;
     process.off(signal, noteRepetition);
     if (isFatal) process.kill(process.pid, signal);

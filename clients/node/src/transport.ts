@@ -43,7 +43,7 @@ export interface AgentRequest {
 
 export interface AgentResponse {
   headers: IncomingHttpHeaders;
-  body: Buffer;
+  body: string;
 }
 
 export function asJson(value: unknown): string {
@@ -54,10 +54,10 @@ export function asJson(value: unknown): string {
   }
 }
 
-/** Returns what `read` makes of a response. */
-export function parse<Json, Result>(response: AgentResponse, read: (json: Json) => Result): Result {
+/** Returns what `read` makes of a response's body. */
+export function parse<Json, Result>(body: string, read: (json: Json) => Result): Result {
   try {
-    return read(JSON.parse(response.body.toString()));
+    return read(JSON.parse(body));
   } catch (cause) {
     throw new ShoalError(`invalid response from a server that may not be an agent: ${messageOf(cause)}`, { cause });
   }
@@ -144,15 +144,16 @@ export class AgentTransport {
       });
       sent.on("response", (response) => {
         this.#route.noteResponse(address);
-        const chunks: Buffer[] = [];
-        response.on("data", (chunk: Buffer) => chunks.push(chunk));
+        let body = "";
+        response.setEncoding("utf8").on("data", (text: string) => {
+          body += text;
+        });
         response.on("error", (error) => fail(explain(error, address)));
         response.on("end", () => {
           finish();
-          const body = Buffer.concat(chunks);
           const status = response.statusCode ?? 0;
           if (status === 200) return resolve({ headers: response.headers, body });
-          const message = body.toString().trim() || `${sent.method} ${wanted.path}: status ${status}`;
+          const message = body.trim() || `${sent.method} ${wanted.path}: status ${status}`;
           reject(new (REFUSALS[status] ?? ShoalError)(message));
         });
       });

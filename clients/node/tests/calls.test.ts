@@ -28,10 +28,12 @@ test("each try follows the manual's rule", async (t) => {
     unanswered: () => [
       withCode("ECONNRESET"),
       withCode(14, { details: "unavailable" }),
+      withCode(4, { details: "Deadline exceeded after 0.300s,remote_addr=127.0.0.1:1" }),
+      withCode(1, { details: "Call cancelled" }),
       new AggregateError([withCode("ETIMEDOUT")]),
       withCode("ECONNREFUSED", { syscall: "connect", message: "at 10.0.0.1:80" }),
     ],
-    unrelated: () => [null, "text", cyclic, withCode(14), withCode(5, { details: "" }), new NoAgentError("", { cause: withCode("EPIPE") })],
+    unrelated: () => [null, "text", cyclic, withCode(14), withCode(4, { details: "the database is slow" }), new NoAgentError("", { cause: withCode("EPIPE") })],
   };
   for (let seed = 0; seed < 100; seed++) {
     const draw = seeded(seed);

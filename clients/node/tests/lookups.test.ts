@@ -43,6 +43,8 @@ test("an invalid argument is named", async () => {
     [() => client.register("web", { port: 80 }), /the port is { port: 80 }/],
     [() => client.register("web", 80, { ttl: 10 }), /ttl is 10: expected a number of milliseconds from 1000/],
     [() => client.register("web", 80, { tags: "v2" }), /expected an array/],
+    [() => client.register("web", 80, { meta: { version: 2 } }), /meta.version is 2/],
+    [() => client.register("web", 80, { checks: [{ TCP: "a:1", Interval: 5000 }] }), /Interval is 5000/],
     [() => client.registerService("web", "redis://cache"), /expected one such as/],
   ]) {
     await assert.rejects(call, (error) => error instanceof InvalidArgumentError && pattern.test(error.message));
@@ -171,7 +173,7 @@ test("the changes of a watch and of a list add up to what the agent has, also ac
   for (let step = 0; step < 60; step++) {
     const port = 1 + draw(5);
     const kind = draw(20);
-    if (kind < 12) await put(host, port, { Tags: [`v${draw(3)}`], Priority: draw(2) });
+    if (kind < 12) await put(host, port, { Tags: [`v${draw(3)} ü{"Node":{}`], Priority: draw(2) });
     else if (kind < 17) await client.deregisterService(`${port}`).catch((error) => assert.ok(error instanceof UnknownServiceError));
     else if (kind < 19) await shoal(host, "maintenance", draw(2) ? "on" : "off", "--force").catch(() => {});
     else await host.killAgent().then(() => host.startAgent());

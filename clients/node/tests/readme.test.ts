@@ -1,7 +1,8 @@
-// Runs the README's programs in the project that `.ci/clients/node` makes, which has the packed files, TypeScript and Vitest.
+// Runs the README's programs in the project that `.ci/clients/node` makes, which has the packed files, TypeScript, Vitest and Jest.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { createRequire } from "node:module";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { startSandbox } from "shoal-directory/sandbox";
@@ -47,6 +48,22 @@ for (const [runner, passes, fails] of [
     assert.match(failed.output, /Shoal timeline:.*power-off a.*Shoal lookups:.*'42' !== '43'/s);
   });
 }
+
+test("Jest loads the package with its defaults, and Node loads only one copy", async () => {
+  const forJest = `const { Sandbox } = require("shoal-directory/sandbox");
+    const { NoAgentError } = require("shoal-directory");
+    test("registers", async () => {
+      await using sandbox = await Sandbox.start({ hosts: 1 });
+      const [host] = sandbox.hosts;
+      await (await host.client.register("web", 80)).close();
+      await host.killAgent();
+      await expect(host.client.resolve("web")).rejects.toThrow(NoAgentError);
+    }, 60_000);`;
+  writeFileSync(join(cwd, "jest.test.cjs"), forJest);
+  const { status, output } = await run(`../node_modules/.bin/jest ${join(cwd, "jest.test.cjs")}`);
+  assert.equal(status, 0, output);
+  assert.equal(createRequire(import.meta.url)("shoal-directory").Client, (await import("shoal-directory")).Client);
+});
 
 test("a sandbox ends although an earlier hook throws", async () => {
   const throwing = passing.replace("(t) => {", "(t) => { t.after(() => { throw new Error('broken hook'); });");

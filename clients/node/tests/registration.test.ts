@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { InvalidArgumentError, NoAgentError, UnknownServiceError } from "shoal-directory";
 import { eventually, put, seeded, shoal, startHost, watchProcess } from "./support.ts";
 
@@ -150,13 +151,14 @@ describe("a signal deregisters, and the process ends as it would without the pac
   }
 });
 
-test("a second signal does not keep the instance registered", async (t) => {
+test("further signals do not keep the instance registered", async (t) => {
   const { host, client } = await startHost(t);
   const program = await startProgram(t, host, {});
-  program.child.kill("SIGINT");
-  await eventually(async () => assert.notDeepEqual(await statuses(client), ["passing"]));
 
-  program.child.kill("SIGINT");
+  // A watcher such as `node --watch` repeats Ctrl-C at once.
+  for (const until = performance.now() + 200; performance.now() < until; await sleep(0)) {
+    for (let count = 0; count < 5; count++) program.child.kill("SIGINT");
+  }
 
   assert.deepEqual([await program.ended, await statuses(client)], ["SIGINT", []]);
 });
