@@ -171,7 +171,7 @@ fn find(dir: &Path, out: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).expect("the repository is readable") {
         let path = entry.expect("the repository is readable").path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let other = name.starts_with("target") || name == ".git" || name == "corpus" || name == "out";
+        let other = name.starts_with("target") || [".git", "corpus", "node_modules", "out"].contains(&&*name);
         if path.is_dir() && !path.is_symlink() && !other {
             find(&path, out);
         } else if path.extension().is_some_and(|e| e == "md") {

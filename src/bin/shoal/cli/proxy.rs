@@ -9,6 +9,7 @@ use crate::console::output::Output;
 use crate::proxy::{
     ConnectionPlacement, ForwardingRules, ProxiedService, ProxyListener, ServiceFollower, listen_address,
 };
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use shoal::client::{Client, Error, LookupPurpose, RankedInstance};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -46,8 +47,8 @@ pub(crate) struct ProxyFlags {
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = patience)]
     patience: Duration,
 
-    /// Where connections that are open at the same time go [default: together for instances on port 3306, 5432 or 6432, otherwise spread]
-    #[arg(long, value_name = "HOW")]
+    /// Whether open connections stay together on one instance [default: together for instances on port 3306, 5432 or 6432, otherwise spread]
+    #[arg(long, value_name = "HOW", value_parser = placement())]
     placement: Option<ConnectionPlacement>,
 
     #[command(flatten)]
@@ -62,6 +63,11 @@ fn port_name(text: &str) -> Result<String, &'static str> {
         return Err("expected the name of one of the instances' ports; the proxy's own port is --listen");
     }
     Ok(text.to_owned())
+}
+
+fn placement() -> impl TypedValueParser<Value = ConnectionPlacement> {
+    PossibleValuesParser::new(["spread", "together"])
+        .map(|word| if word == "spread" { ConnectionPlacement::Spread } else { ConnectionPlacement::Together })
 }
 
 fn patience(text: &str) -> Result<Duration, &'static str> {

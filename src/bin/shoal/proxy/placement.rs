@@ -11,11 +11,11 @@ use shoal::client::Endpoint;
 const DATABASE_PORTS: [u16; 3] = [3306, 5432, 6432];
 
 /// How connections that are open at the same time are placed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ConnectionPlacement {
-    /// Each chooses its own instance
+    /// Each chooses its own instance.
     Spread,
-    /// All go to one instance, for as long as lookups return it and it accepts them
+    /// All go to one instance, for as long as lookups return it and it accepts them.
     Together,
 }
 
