@@ -127,7 +127,10 @@ func Register(name string, port int) (stopped context.Context, deregister func()
 	service := map[string]any{"ID": id, "Name": name, "Port": port, "Check": check}
 	var last standing
 	claim := func(ctx context.Context, phase string) error {
-		body, _ := json.Marshal(map[string]any{"Service": service, "Phase": phase, "PID": os.Getpid(), "Receipt": last.Receipt})
+		// This process has the port now, so the first claim ends the claims of killed processes.
+		body, _ := json.Marshal(map[string]any{
+			"Service": service, "Phase": phase, "PID": os.Getpid(), "Receipt": last.Receipt, "PortClosed": last.Receipt == nil,
+		})
 		var next standing
 		if _, err := api(ctx, "PUT", path, body, &next); err != nil {
 			return err

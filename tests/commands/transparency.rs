@@ -21,7 +21,7 @@ use std::process::{Child, Command, Stdio};
 
 /// Every intended difference. `docs/reference/holders.md` repeats these sentences.
 const DIFFERENCES: [&str; 9] = [
-    "It gets the agent's address in `SHOAL_SOCKET`, unless that is already set, or no agent has responded at the default socket yet.",
+    "It gets the agent's Unix socket in `SHOAL_SOCKET`, unless that is already set, or no agent has responded at the default socket yet.",
     "The first SIGINT or SIGTERM, or the `--stop-signal`, drains the instance. The command then gets the `--stop-signal`, or else the signal that arrived.",
     "If the command ignores that signal because it inherited that, as a script's background job ignores SIGINT, it gets SIGTERM instead.",
     "If a signal kills the command, `shoal run` exits with status 128 plus the signal's number.",
@@ -37,7 +37,7 @@ const FORWARDED: [&str; 13] = [
     "HUP", "QUIT", "USR1", "USR2", "WINCH", "ALRM", "ABRT", "TTIN", "TTOU", "RTMIN", "RTMIN+3", "RTMAX",
     "CONT",
 ];
-const IGNORABLE: [&str; 9] = ["HUP", "INT", "QUIT", "USR1", "ALRM", "RTMIN", "XFSZ", "CHLD"];
+const IGNORABLE: [&str; 8] = ["HUP", "INT", "QUIT", "USR1", "ALRM", "RTMIN", "XFSZ", "CHLD"];
 
 /// Logs its start conditions, and each of the signals in `$HANDLED`.
 const SERVER: &str = r#"

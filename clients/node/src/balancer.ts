@@ -1,5 +1,5 @@
 // A list of instances that follows a service, for programs that choose one for each request.
-import { EventEmitter, getEventListeners } from "node:events";
+import { EventEmitter } from "node:events";
 import { invalid, milliseconds } from "./arguments.ts";
 import { type Change, compare, type Instance } from "./catalog.ts";
 import type { Choices } from "./choices.ts";
@@ -12,8 +12,6 @@ const TRIES_MAX = 3;
 const AVOID_MS = 10_000;
 /** An address that no call has tried for this long after its avoidance is forgotten. */
 const FORGET_MS = 60_000;
-/** A library's own timer for the same timeout can fire just before ours. */
-const LATE_FROM_SHARE = 0.98;
 
 /** The options of `call`. */
 export interface CallOptions {
@@ -185,7 +183,6 @@ export class Balancer extends EventEmitter<{ change: [change: Change] }> impleme
       // prove a recovery.
       const isTrial = this.#failed.renew(address, Math.max(AVOID_MS, timeout));
       const record: TryRecord = { address, hasConnected: false };
-      const started = performance.now();
       // `AbortSignal.timeout` would leave a timer and a finalizer for each call, which make every garbage collection slow.
       const deadline = new AbortController();
       const timer = setTimeout(expire, timeout, deadline).unref();
@@ -194,10 +191,12 @@ export class Balancer extends EventEmitter<{ change: [change: Change] }> impleme
       try {
         const result = await (idempotent ? request(address, signal) : recordConnections(record, () => request(address, signal)));
         if (isTrial) this.#failed.delete(address);
+        // An object may have a body that is read after the call, and that must not hang either.
+        if (typeof result !== "object") clearTimeout(timer);
         return result;
       } catch (error) {
         if (cancelled?.aborted && !timedOut.aborted) throw error;
-        const kind = classify(error, record, timedOut.aborted || performance.now() - started >= timeout * LATE_FROM_SHARE);
+        const kind = classify(error, record, timedOut.aborted);
         if (kind === "unrelated") {
           if (isTrial) this.#failed.delete(address);
           throw error;
@@ -205,9 +204,6 @@ export class Balancer extends EventEmitter<{ change: [change: Change] }> impleme
         this.#failed.add(address, AVOID_MS);
         if (kind !== "unsent" && !idempotent) throw error;
         lastError = error;
-      } finally {
-        // A body that is read after the call must not hang either.
-        if (!getEventListeners(signal, "abort").length) clearTimeout(timer);
       }
     }
   }

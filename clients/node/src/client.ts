@@ -87,11 +87,11 @@ export class Client {
   async register(name: string, port: number, options: RegisterOptions = {}): Promise<Registration> {
     const agent = this.#agent();
     let claim = claimFor(name, port, options);
-    // A holder joins the instance at its port, and would be dismissed when that instance's process deregisters it.
-    if (!options.id && !options.singleWriter && (await passesWithoutHolder(agent, `${name}-${port}`, options.signal))) {
+    // That process would dismiss this one when it deregisters its instance.
+    if (!options.id && !options.singleWriter && (await passesWithoutHolder(agent, claim.Service.ID, options.signal))) {
       claim = claimFor(name, port, { ...options, id: `${name}:${port}` });
     }
-    return Registration.start(agent, name, claim, options.signal);
+    return Registration.start(agent, claim.Service.ID, claim, options.signal);
   }
 
   /**

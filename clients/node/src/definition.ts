@@ -18,7 +18,7 @@ export interface CheckDefinition {
 export interface RegisterOptions {
   /** An IP address or host name. The default is this host's address. */
   address?: string | undefined;
-  /** Unique on this host. The default is the name, or `NAME-PORT` if a process on another port has that ID. */
+  /** Unique on this host. The default is `NAME-PORT`, or the name for a single writer, whose processes share one instance. */
   id?: string | undefined;
   tags?: readonly string[] | undefined;
   meta?: Readonly<Record<string, string>> | undefined;
@@ -49,12 +49,12 @@ export function ttlCheck(id: string, ttl: number = TTL_MS): CheckDefinition {
 }
 
 /** Returns the fields of the API's `Claim` that never change. @internal */
-export function claimFor(name: string, port: number, options: RegisterOptions): object {
+export function claimFor(name: string, port: number, options: RegisterOptions): { Service: { ID: string } } {
   quoted("the name", name);
   // A string is what an environment variable holds.
   if (!/^\d{1,5}$/.test(String(port)) || port > 65_535) throw invalid("the port", port, "a number from 0 to 65535");
   checkOptions(options, OPTIONS);
-  const { address = "", id, tags = [], weight, priority, checks = [] } = options;
+  const { address = "", tags = [], weight, priority, checks = [] } = options;
   if (!Array.isArray(tags)) throw invalid("tags", tags, "an array of strings");
   if (!Array.isArray(checks)) throw invalid("checks", checks, "an array of objects");
   const meta = { ...options.meta };
@@ -69,15 +69,17 @@ export function claimFor(name: string, port: number, options: RegisterOptions): 
   if (options.allInstances) meta["shoal-all-instances"] = "true";
   if (options.singleWriter) meta["shoal-single-writer"] = "true";
   if (weight !== undefined && !(Number(weight) >= 0)) throw invalid("weight", weight, "a number of at least 0");
+  const id = options.id || (options.singleWriter ? name : `${name}-${port}`);
   const Service = {
-    ID: id || name,
+    ID: id,
     Name: name,
     Address: address,
     Port: Number(port),
     Tags: tags,
     Meta: meta,
     Weights: { Passing: weight ?? 1, Warning: weight ?? 1 },
-    Checks: [{ ...ttlCheck(id || name, options.ttl), DeregisterCriticalServiceAfter: REMOVED_AFTER }, ...checks],
+    Checks: [{ ...ttlCheck(id, options.ttl), DeregisterCriticalServiceAfter: REMOVED_AFTER }, ...checks],
   };
-  return { Service, SetsWeight: weight !== undefined, DefaultID: !id, PID: process.pid };
+  const claim = { Service, SetsWeight: weight !== undefined, PID: process.pid };
+  return claim;
 }

@@ -1,9 +1,10 @@
 // Keeps an instance registered by repeating a claim, as one of its holders. The agent decides whether the claim counts.
+import cluster from "node:cluster";
 import { randomInt } from "node:crypto";
 import { addAbortListener } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { AccessDeniedError, InvalidArgumentError, messageOf, NoAgentError, ShoalError, UnknownServiceError } from "./errors.ts";
-import { closeAtShutdown, noteClosed, type OpenRegistration } from "./shutdown.ts";
+import { closeAtShutdown, holdsAlready, noteClosed, type OpenRegistration } from "./shutdown.ts";
 import { type AgentRequest, type AgentTransport, asJson, parse } from "./transport.ts";
 
 /** One heartbeat may be late, and another may be lost. */
@@ -14,7 +15,7 @@ const RETRY_PAUSE_MS = 250;
 /** How long callers get to notice that the instance has left lookups. */
 const DRAIN_MS = 1000;
 /** An agent that does not respond delays each of the two requests of `close` by this time at most. */
-const CLOSE_REQUEST_MS_MAX = 2000;
+const CLOSE_REQUEST_MS_MAX = 1000;
 
 /** The API's `Standing`. */
 interface ClaimStanding {
@@ -38,11 +39,12 @@ export class Registration implements AsyncDisposable {
   #closed: Promise<void> | undefined;
   #abortListener: Disposable | undefined;
 
-  private constructor(agent: AgentTransport, name: string, claim: object) {
+  private constructor(agent: AgentTransport, id: string, claim: object) {
     this.#agent = agent;
-    this.#id = name;
+    this.#id = id;
     this.#claim = JSON.parse(asJson(claim));
     this.#atShutdown = {
+      id,
       close: () => this.close(),
       lastRequest: () => agent.optionsFor(this.#release),
       noteFailedRelease: (error) => agent.warn(`cannot deregister ${this.#id}, so it turns critical instead: ${messageOf(error)}`),
@@ -51,9 +53,9 @@ export class Registration implements AsyncDisposable {
   }
 
   /** @internal */
-  static async start(agent: AgentTransport, name: string, claim: object, signal: AbortSignal | undefined): Promise<Registration> {
+  static async start(agent: AgentTransport, id: string, claim: object, signal: AbortSignal | undefined): Promise<Registration> {
     signal?.throwIfAborted();
-    const registration = new Registration(agent, name, claim);
+    const registration = new Registration(agent, id, claim);
     // The agent can have the instance before its response arrives.
     closeAtShutdown(registration.#atShutdown);
     try {
@@ -77,7 +79,10 @@ export class Registration implements AsyncDisposable {
 
   async #sendClaim(options: Partial<AgentRequest>): Promise<void> {
     const before = this.#standing;
-    const body = asJson({ ...this.#claim, Receipt: before?.Receipt, Phase: this.#closed ? "draining" : "ready" });
+    // This process has the port now, so an earlier holder was killed, and must not keep the instance in lookups during our drain. One
+    // that does share the port counts again after its next heartbeat.
+    const PortClosed = !before && cluster.isPrimary && !holdsAlready(this.#atShutdown);
+    const body = asJson({ ...this.#claim, PortClosed, Receipt: before?.Receipt, Phase: this.#closed ? "draining" : "ready" });
     const response = await this.#agent.send({ method: "PUT", path: this.#release.path, body, ...options }).catch((error) => {
       // An agent accepts any holder's number, so the server lacks the route.
       const expected = "expected a Shoal agent of version 0.7.0 or later";

@@ -23,6 +23,11 @@ function describe(path: string): Stats | undefined {
   }
 }
 
+/** Node's permission model can hide a path at which the program may still connect. */
+function mayExist(path: string): boolean {
+  return process.permission?.has("fs.read", path) === false || describe(path) !== undefined;
+}
+
 /** Returns the options of `http.request` for the address of an agent. */
 export function connectionTo(address: string): { socketPath: string } | { host: string; port: number } {
   return /^(tcp|http):\/\//.test(address) ? splitAddress(address) : { socketPath: address.replace(/^unix:/, "") };
@@ -85,7 +90,7 @@ export class Route {
     // A socket that refuses connections belongs to a crashed agent, whose cluster may differ from the system's.
     if (files.every(Boolean) && !isStrangers) return this.own;
     if (!this.#answered && !isStrangers && isRestarting(this.own)) throw noSocketAt(this.own);
-    if (!this.#answered && describe(dirname(SYSTEM_SOCKET))) return SYSTEM_SOCKET;
+    if (!this.#answered && mayExist(dirname(SYSTEM_SOCKET))) return SYSTEM_SOCKET;
     if (isStrangers) {
       const remedy = "if you trust that user, set SHOAL_SOCKET to it";
       throw new AccessDeniedError(`${this.own} belongs to another user, so nothing was sent: ${remedy}`);

@@ -19,7 +19,7 @@ const RETRY_PAUSE_MS = 20;
 /** A burst of lookups must not use up the agent's connections. Blocking queries have their own, because they would starve others. */
 const pools = {
   brief: new ConnectionPool({ keepAlive: true, maxSockets: 32, maxFreeSockets: 2 }),
-  blocking: new ConnectionPool({ keepAlive: true }),
+  blocking: new ConnectionPool({ keepAlive: true, maxFreeSockets: 16 }),
 };
 const REFUSALS: Record<number, typeof ShoalError> = {
   400: InvalidArgumentError,

@@ -101,6 +101,16 @@ test("a timeout counts against the instance, but the caller's own signal does no
   assert.equal(await call(get, options), "standby");
 });
 
+test("the timeout also covers a body that is read after the call", async (t) => {
+  const { host, client } = await startHost(t);
+  await put(host, await listen(t, createServer((_, response) => response.write("part"))));
+  using list = await client.follow("web");
+
+  const get = (address, signal) => fetch(`http://${address}/`, { signal: AbortSignal.any([signal, t.signal]) });
+
+  await assert.rejects(async () => (await list.call(get, { timeout: 1000 })).text(), { name: "TimeoutError" });
+});
+
 test("a reset HTTP/2 stream is retried only if that is safe", async (t) => {
   const { host, client } = await startHost(t);
   const resetting = (stream) => stream.on("error", () => {}).close(http2.constants.NGHTTP2_INTERNAL_ERROR);

@@ -8,11 +8,11 @@ import { eventually, put, seeded, shoal, startHost, watchProcess } from "./suppo
 const statuses = async (client) => (await client.instances("web")).map(({ status }) => status);
 
 /** Runs a program that registers, and then runs `after`. */
-async function startProgram(t, host, { before = "", after = "" }) {
+async function startProgram(t, host, { before = "", after = "", options = "{}" }) {
   const script = `import { register } from ${JSON.stringify(import.meta.resolve("shoal-directory"))};
     const alive = setInterval(() => {}, 1000);
     ${before};
-    const registration = await register("web", 80);
+    const registration = await register("web", 80, ${options});
     ${after};
     console.log("ready");`;
   const env = { ...process.env, SHOAL_SOCKET: host.socket };
@@ -62,17 +62,17 @@ test("heartbeats outlast the agent, a drain outlasts the program, and a deregist
   const { host, client, warnings } = await startHost(t);
   const first = await client.register("web", 80, { ttl: 1000 });
   await host.killAgent();
-  await eventually(() => assert.match(warnings.join(), /heartbeats for web are failing/));
+  await eventually(() => assert.match(warnings.join(), /heartbeats for web-80 are failing/));
   await host.startAgent();
-  await eventually(() => assert.equal(warnings[1], "heartbeats for web have recovered"));
-  await fetch(`http://${host.http}/v1/agent/service/maintenance/web?enable=true`, { method: "PUT" });
+  await eventually(() => assert.equal(warnings[1], "heartbeats for web-80 have recovered"));
+  await fetch(`http://${host.http}/v1/agent/service/maintenance/web-80?enable=true`, { method: "PUT" });
   await first.close();
 
   await using _ = await client.register("web", 80);
 
   assert.deepEqual(await statuses(client), ["maintenance"]);
-  await shoal(host, "deregister", "web");
-  await eventually(() => assert.match(warnings.at(-1), /web was deregistered by somebody else/));
+  await shoal(host, "deregister", "web-80");
+  await eventually(() => assert.match(warnings.at(-1), /web-80 was deregistered by somebody else/));
   assert.deepEqual(await statuses(client), []);
 });
 
@@ -84,7 +84,29 @@ test("a plain registration at the same port does not take the holders with it", 
 
   await using second = await client.register("web", 80);
 
-  assert.deepEqual([first.id, await statuses(client)], [second.id, ["passing"]]);
+  assert.deepEqual([first.id, second.id, await statuses(client)], ["web:80", "web-80", ["passing", "passing"]]);
+});
+
+test("a registration leaves another instance of its service alone", async (t) => {
+  const { host, client } = await startHost(t);
+  await put(host, 79, { ID: "web" });
+  const registrations = await Promise.all([80, 81].map((port) => client.register("web", port)));
+  assert.equal((await client.resolve("web")).length, 3);
+
+  await Promise.all(registrations.map(({ close }) => close()));
+
+  assert.deepEqual(await client.resolve("web"), ["127.0.0.1:79"]);
+});
+
+test("a killed predecessor does not keep a closed instance in lookups", async (t) => {
+  const { host, client } = await startHost(t);
+  const killed = await startProgram(t, host, { options: "{ ttl: 600_000 }" });
+  killed.child.kill("SIGKILL");
+  await killed.ended;
+
+  await (await client.register("web", 80)).close();
+
+  assert.deepEqual(await client.resolve("web"), []);
 });
 
 test("a service can send its own heartbeats", async (t) => {
@@ -126,6 +148,20 @@ const ENDINGS = {
   "a handler that exits": ["process.on(SIGNAL, () => process.exit(3))", 3],
   "a handler that throws": ["process.on(SIGNAL, () => { throw new Error() })", 1],
   "a handler that raises the signal again": ["process.once(SIGNAL, () => process.kill(process.pid, SIGNAL))", null],
+  "a handler that raises it by number, and expects to die at once": [
+    `process.once(SIGNAL, (_, number) => {
+      (0, process.kill)(process.pid, number);
+      process.exit(4);
+    })`,
+    null,
+  ],
+  "a handler that exits from a deleted directory": [
+    `const { mkdtempSync, rmdirSync } = await import("node:fs");
+    process.chdir(mkdtempSync((await import("node:os")).tmpdir() + "/shoal-node-"));
+    rmdirSync(process.cwd());
+    process.on(SIGNAL, () => process.exit(3))`,
+    3,
+  ],
   "a handler that raises it later": ["process.once(SIGNAL, () => setImmediate(() => process.kill(process.pid, SIGNAL)))", null],
   "a handler that acts only if it is alone": [
     `process.on(SIGNAL, function own() {
@@ -171,7 +207,7 @@ test("a hung agent delays no handler, and not the end for long", async (t) => {
   program.child.kill();
 
   assert.equal(await program.ended, 0);
-  assert.match(program.output(), /^ready\nhandled\nshoal: cannot deregister web, so it turns critical instead: .* did not respond/);
+  assert.match(program.output(), /^ready\nhandled\nshoal: cannot deregister web-80, so it turns critical instead: .* did not respond/);
 });
 
 test("a program that runs out of work exits, and its instance goes", async (t) => {

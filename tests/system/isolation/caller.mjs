@@ -5,7 +5,7 @@ import { follow, register, TryAnotherError } from "shoal-directory";
 let signals = 0;
 if (process.argv.includes("graceful")) for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => signals++);
 const payment = await follow("payment");
-await register("cart", 8080, { id: process.env.ID ?? "cart-8080" });
+await register("cart", 8080);
 console.log("ready");
 
 for await (const line of createInterface(process.stdin)) {

@@ -231,7 +231,7 @@ def test_restarted_program_passes_at_once_and_exit_deregisters(cluster, start):
 def test_process_with_a_plain_registration_does_not_take_its_successor_with_it(cluster, start):
     a = cluster.hosts[0]
     run_on(a, "shoal", "register", "cart", "--id=cart-8080", "--port=8080", "--check-ttl=1h", "--status=passing")
-    start(ID="")
+    start()
 
     run_on(a, "shoal", "deregister", "cart-8080")
 

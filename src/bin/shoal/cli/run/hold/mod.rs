@@ -111,7 +111,8 @@ impl Hold {
                 None
             }
             Address::Unix(path) => Some((NAME, std::path::absolute(path).ok()?.into())),
-            address @ Address::Tcp { .. } => Some((NAME, address.to_string().into())),
+            // Many programs expect a path in this variable.
+            Address::Tcp { .. } => None,
         }
     }
 
