@@ -119,7 +119,8 @@ func repeat(ctx context.Context, pause time.Duration, failing bool, step func() 
 // signal.NotifyContext, the first signal no longer kills the process: shut down when stopped is done.
 func Register(name string, port int) (stopped context.Context, deregister func(), err error) {
 	id := fmt.Sprintf("%s-%d", name, port)
-	if passesWithoutHolder(id) {
+	plain, killed := predecessor(id)
+	if plain {
 		id = fmt.Sprintf("%s:%d", name, port) // that process would deregister this one too
 	}
 	path := fmt.Sprint("shoal/holders/", new(maphash.Hash).Sum64()>>1|1) // each Hash has a random seed
@@ -127,9 +128,9 @@ func Register(name string, port int) (stopped context.Context, deregister func()
 	service := map[string]any{"ID": id, "Name": name, "Port": port, "Check": check}
 	var last standing
 	claim := func(ctx context.Context, phase string) error {
-		// This process has the port now, so the first claim ends the claims of killed processes.
 		body, _ := json.Marshal(map[string]any{
-			"Service": service, "Phase": phase, "PID": os.Getpid(), "Receipt": last.Receipt, "PortClosed": last.Receipt == nil,
+			"Service": service, "Phase": phase, "PID": os.Getpid(), "Receipt": last.Receipt,
+			"PortClosed": killed && last.Receipt == nil, // ends their claims, which would outlast our drain
 		})
 		var next standing
 		if _, err := api(ctx, "PUT", path, body, &next); err != nil {
@@ -164,19 +165,27 @@ func Register(name string, port int) (stopped context.Context, deregister func()
 	return stopped, func() { stop(); <-stopped.Done() }, nil
 }
 
-// passesWithoutHolder reports whether another process keeps this instance alive with a plain registration.
-func passesWithoutHolder(id string) bool {
-	var held []struct{ ID string }
+// predecessor reports who keeps the instance passing: a process that is no holder, or only holders that were killed.
+func predecessor(id string) (plain, killed bool) {
+	var held []struct {
+		ID      string
+		Holders []struct{ PID int }
+	}
 	_, err := api(context.Background(), "GET", "agent/health/service/id/"+url.PathEscape(id), nil, nil)
 	if err == nil {
 		_, err = api(context.Background(), "GET", "shoal/holders", nil, &held)
 	}
 	for _, instance := range held {
 		if instance.ID == id {
-			return false
+			killed = true
+			for _, holder := range instance.Holders {
+				// A restarted container reuses its process IDs.
+				killed = killed && (holder.PID == os.Getpid() || syscall.Kill(holder.PID, 0) == syscall.ESRCH)
+			}
+			return false, killed
 		}
 	}
-	return err == nil
+	return err == nil, false
 }
 
 // standing is the agent's response to a claim.

@@ -5,7 +5,8 @@ import { Balancer } from "./balancer.ts";
 import { type Change, type HealthEntry, type Instance, rankedPath, readInstance } from "./catalog.ts";
 import { Choices } from "./choices.ts";
 import { claimFor, type RegisterOptions, ttlCheck } from "./definition.ts";
-import { AgentTimeoutError, NoAgentError, UnknownServiceError } from "./errors.ts";
+import { UnknownServiceError } from "./errors.ts";
+import { predecessorOf } from "./predecessors.ts";
 import { Registration } from "./registration.ts";
 import { Route } from "./route.ts";
 import { AgentTransport, asJson, parse } from "./transport.ts";
@@ -44,19 +45,6 @@ function lookupPath(name: string, options: LookupOptions): string {
   return rankedPath(name, options.tag);
 }
 
-/** Whether a process keeps this instance alive without being a holder, as the manual's plain registration does. */
-async function passesWithoutHolder(agent: AgentTransport, id: string, signal: AbortSignal | undefined): Promise<boolean> {
-  try {
-    const health = await agent.send({ path: `/v1/agent/health/service/id/${quoted("the name", id)}`, signal });
-    const hasTtl = parse(health.body, ({ Checks }: { Checks: { Type: string }[] }) => Checks.some(({ Type }) => Type === "ttl"));
-    const held = await agent.send({ path: "/v1/shoal/holders", signal });
-    return hasTtl && parse(held.body, (all: { ID: string }[]) => all.every(({ ID }) => ID !== id));
-  } catch (error) {
-    if (error instanceof NoAgentError || error instanceof AgentTimeoutError) throw error;
-    return false;
-  }
-}
-
 /** Talks to one agent. Each function of the package is the method of a client with the defaults. */
 export class Client {
   readonly #options: ClientOptions;
@@ -87,11 +75,11 @@ export class Client {
   async register(name: string, port: number, options: RegisterOptions = {}): Promise<Registration> {
     const agent = this.#agent();
     let claim = claimFor(name, port, options);
-    // That process would dismiss this one when it deregisters its instance.
-    if (!options.id && !options.singleWriter && (await passesWithoutHolder(agent, claim.Service.ID, options.signal))) {
+    const predecessor = await predecessorOf(agent, claim.Service.ID, options.signal);
+    if (predecessor === "plain" && !options.id && !options.singleWriter) {
       claim = claimFor(name, port, { ...options, id: `${name}:${port}` });
     }
-    return Registration.start(agent, claim.Service.ID, claim, options.signal);
+    return Registration.start(agent, claim, predecessor === "killed", options.signal);
   }
 
   /**

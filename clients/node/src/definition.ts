@@ -48,8 +48,15 @@ export function ttlCheck(id: string, ttl: number = TTL_MS): CheckDefinition {
   return { CheckID: `service:${id}`, TTL: `${milliseconds("ttl", ttl, 1000)}ms`, Status: "passing" };
 }
 
-/** Returns the fields of the API's `Claim` that never change. @internal */
-export function claimFor(name: string, port: number, options: RegisterOptions): { Service: { ID: string } } {
+/** The fields of the API's `Claim` that never change. @internal */
+export interface Claim {
+  Service: { ID: string };
+  SetsWeight: boolean;
+  PID: number;
+}
+
+/** @internal */
+export function claimFor(name: string, port: number, options: RegisterOptions): Claim {
   quoted("the name", name);
   // A string is what an environment variable holds.
   if (!/^\d{1,5}$/.test(String(port)) || port > 65_535) throw invalid("the port", port, "a number from 0 to 65535");
@@ -80,6 +87,5 @@ export function claimFor(name: string, port: number, options: RegisterOptions): 
     Weights: { Passing: weight ?? 1, Warning: weight ?? 1 },
     Checks: [{ ...ttlCheck(id, options.ttl), DeregisterCriticalServiceAfter: REMOVED_AFTER }, ...checks],
   };
-  const claim = { Service, SetsWeight: weight !== undefined, PID: process.pid };
-  return claim;
+  return { Service, SetsWeight: weight !== undefined, PID: process.pid };
 }

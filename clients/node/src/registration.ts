@@ -1,10 +1,10 @@
 // Keeps an instance registered by repeating a claim, as one of its holders. The agent decides whether the claim counts.
-import cluster from "node:cluster";
 import { randomInt } from "node:crypto";
 import { addAbortListener } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
+import type { Claim } from "./definition.ts";
 import { AccessDeniedError, InvalidArgumentError, messageOf, NoAgentError, ShoalError, UnknownServiceError } from "./errors.ts";
-import { closeAtShutdown, holdsAlready, noteClosed, type OpenRegistration } from "./shutdown.ts";
+import { closeAtShutdown, noteClosed, type OpenRegistration } from "./shutdown.ts";
 import { type AgentRequest, type AgentTransport, asJson, parse } from "./transport.ts";
 
 /** One heartbeat may be late, and another may be lost. */
@@ -30,7 +30,7 @@ interface ClaimStanding {
  */
 export class Registration implements AsyncDisposable {
   readonly #agent: AgentTransport;
-  readonly #claim: object;
+  readonly #claim: Claim;
   readonly #release: AgentRequest = { method: "DELETE", path: `/v1/shoal/holders/${randomInt(1, 2 ** 48)}` };
   readonly #atShutdown: OpenRegistration;
   #id: string;
@@ -39,7 +39,8 @@ export class Registration implements AsyncDisposable {
   #closed: Promise<void> | undefined;
   #abortListener: Disposable | undefined;
 
-  private constructor(agent: AgentTransport, id: string, claim: object) {
+  private constructor(agent: AgentTransport, claim: Claim) {
+    const id = claim.Service.ID;
     this.#agent = agent;
     this.#id = id;
     this.#claim = JSON.parse(asJson(claim));
@@ -52,14 +53,14 @@ export class Registration implements AsyncDisposable {
     this.close = this.close.bind(this);
   }
 
-  /** @internal */
-  static async start(agent: AgentTransport, id: string, claim: object, signal: AbortSignal | undefined): Promise<Registration> {
+  /** With `endsOthers`, the port's other holders count only after their next heartbeat. @internal */
+  static async start(agent: AgentTransport, claim: Claim, endsOthers: boolean, signal: AbortSignal | undefined): Promise<Registration> {
     signal?.throwIfAborted();
-    const registration = new Registration(agent, id, claim);
+    const registration = new Registration(agent, claim);
     // The agent can have the instance before its response arrives.
     closeAtShutdown(registration.#atShutdown);
     try {
-      await registration.#sendClaim({ signal });
+      await registration.#sendClaim({ signal }, endsOthers);
     } catch (error) {
       const isRefused = error instanceof InvalidArgumentError || error instanceof AccessDeniedError;
       if (!isRefused && !(error instanceof NoAgentError)) void agent.send({ ...registration.#release, isBackground: true }).catch(() => {});
@@ -77,11 +78,8 @@ export class Registration implements AsyncDisposable {
     return this.#id;
   }
 
-  async #sendClaim(options: Partial<AgentRequest>): Promise<void> {
+  async #sendClaim(options: Partial<AgentRequest>, PortClosed = false): Promise<void> {
     const before = this.#standing;
-    // This process has the port now, so an earlier holder was killed, and must not keep the instance in lookups during our drain. One
-    // that does share the port counts again after its next heartbeat.
-    const PortClosed = !before && cluster.isPrimary && !holdsAlready(this.#atShutdown);
     const body = asJson({ ...this.#claim, PortClosed, Receipt: before?.Receipt, Phase: this.#closed ? "draining" : "ready" });
     const response = await this.#agent.send({ method: "PUT", path: this.#release.path, body, ...options }).catch((error) => {
       // An agent accepts any holder's number, so the server lacks the route.

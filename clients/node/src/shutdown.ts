@@ -44,9 +44,9 @@ export function noteClosed(registration: OpenRegistration): void {
   for (const signal of SIGNALS) process.off(signal, closeAll);
 }
 
-/** Whether another registration of this process has the same instance. */
-export function holdsAlready(registration: OpenRegistration): boolean {
-  return open.values().some((other) => other !== registration && other.id === registration.id);
+/** Whether this process holds the instance. */
+export function isRegistered(id: string): boolean {
+  return open.values().some((registration) => registration.id === id);
 }
 
 function closeAll(signal: NodeJS.Signals): void {

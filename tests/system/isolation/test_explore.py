@@ -179,9 +179,8 @@ def test_examples_of_the_manual_raise_no_alarm(user, example):
     web = PAYMENT.replace("payment", "web")
     match example:
         case "node":
-            user.environment["PATH"] += f":{Path(shutil.which('node')).parent}"
             programs.node_client(user.home)
-            write_file(user, "node cart.ts", "{ url = 'http://web:8080/' }")
+            write_file(user, f"{shutil.which('node')} cart.ts", "{ url = 'http://web:8080/' }")
         case "python":
             write_file(user, "python shop.py", "{ url = 'http://web/', method = 'POST' }")
         case _:
