@@ -172,16 +172,20 @@ fn error_text(error: &Error) -> String {
 const GO_HINT: &str = "\nthis looks like a Go template, as for consul-template; write Jinja instead: \
     {% for i in service(\"web\") %}{{ i.address }}:{{ i.port }}{% endfor %} (docs/reference/templates.md)";
 
+/// Whether any action has Go's syntax: a comment, a variable, a field, a keyword or a call without parentheses. A template with
+/// Jinja's statements may only be writing such text, as Prometheus's rules need.
+fn is_go_template(source: &str) -> bool {
+    let action = r#"\{\{-?\s*(/\*|[$.]|(range|with|if|define|template|block)\s|(end|else)\s*-?\}\}|\w+\s+["`$.]|\w+\s+\(\w+\s+["`$.])"#;
+    !source.contains("{%") && regex::Regex::new(action).expect("is valid").is_match(source)
+}
+
 /// Formats an error that begins with `name:line` and shows that line.
 fn describe(name: &str, source: &str, line: Option<usize>, error_text: &str) -> String {
     let Some(line) = line else { return format!("{name}: {error_text}") };
     match source.lines().nth(line.saturating_sub(1)) {
         Some(text) => {
             let shown: String = text.trim_end().chars().take(LINE_CHARS_MAX).collect();
-            let is_go = ["{{range", "{{with", "{{end", "{{if", "{{.", "{{-range"]
-                .iter()
-                .any(|it| text.replace(' ', "").contains(it));
-            let hint = if is_go && error_text.contains("syntax") { GO_HINT } else { "" };
+            let hint = if error_text.contains("syntax") && is_go_template(source) { GO_HINT } else { "" };
             format!("{name}:{line}: {error_text}\n  {line} | {shown}{hint}")
         }
         None => format!("{name}:{line}: {error_text}"),
@@ -240,6 +244,11 @@ fn show(
     state: &mut State<'_, '_>,
     value: &Value,
 ) -> Result<(), Error> {
+    // consul-template calls a function without parentheses, as in `{{ services }}`.
+    if value.kind() == ValueKind::Plain {
+        let problem = "cannot print a function: expected a call with parentheses, such as services()";
+        return Err(Error::new(minijinja::ErrorKind::InvalidOperation, problem));
+    }
     // The template chose `{% autoescape false %}` or "html".
     if !matches!(state.auto_escape(), AutoEscape::Custom(_)) {
         return escape_formatter(out, state, value);

@@ -223,3 +223,25 @@ fn only_spaces_after_a_block_that_is_alone_are_removed() {
         assert_eq!(without_spaces_after_blocks(kept), kept);
     }
 }
+
+#[test]
+fn syntax_error_names_go_wherever_its_syntax_appears() {
+    let has_hint = |source: &str| describe("t", source, Some(1), "syntax error").contains("Go template");
+    for action in [
+        "{{ $zone := env \"ZONE\" }}",
+        "{{/* pool */}}",
+        "{{ env \"POOL\" }}",
+        "{{- range services }}",
+        "{{ .Name }}",
+        "{{ len (service \"web\") }}",
+    ] {
+        assert!(has_hint(&format!("{{{{ ? }}}}\n{action}")), "{action}");
+        assert!(!has_hint(&format!("{{{{ ? }}}}\n{{% raw %}}{action}{{% endraw %}}")), "{action}");
+    }
+    assert!(!has_hint("{{ range(3 }} {{ end_time }} {{ if_name | upper }} {{ a ~ \"b\" }}"));
+}
+
+#[test]
+fn function_without_parentheses_is_an_error() {
+    assert!(render("t", "{{ services }}").unwrap_err().contains("such as services()"));
+}
