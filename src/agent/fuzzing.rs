@@ -61,6 +61,7 @@ fn keyring(kept: &Keyring) {
 fn saved(local: &LocalState) -> Saved {
     let author = StateAuthor {
         boot_id: None,
+        proven_join: None,
         node: NodeName::new("fuzz").expect("is a name"),
         node_id: NodeId([0; 16]),
         generation: Generation(1),

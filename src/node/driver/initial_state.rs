@@ -1,6 +1,7 @@
 //! The state with which a run starts, and the one step that writes it to the data directory.
 
 use super::start::NodeSetup;
+use crate::core::JoinSetting;
 use crate::core::start::{AgentParts, SavedMembership};
 use crate::core::{Agent, Identity, SearchInput, local};
 use crate::host::edge;
@@ -33,6 +34,7 @@ pub(super) struct InitialState {
     pub(super) drains: DrainLedger,
     /// These four follow what is on disk.
     pub(super) saved_drains: DrainLedger,
+    join_setting: JoinSetting,
     pub(super) membership: SavedMembership,
     pub(super) holders: HoldersFile,
     pub(super) reserve: ReserveFile,
@@ -107,7 +109,11 @@ impl InitialState {
         }
         let last_name = stranger.map(|saved| (saved.node.as_str(), saved.generation));
         let former = former::with_last(former_names.clone(), last_name, node);
+        let fingerprint = join_fingerprint(setup);
+        let is_proven =
+            plan.lineage != Lineage::OtherCluster && own.and_then(Saved::proven_join) == Some(fingerprint);
         Self {
+            join_setting: JoinSetting { fingerprint, is_proven, known: address_book.clone() },
             identity,
             last_generation,
             version: own.map_or(crate::VERSION, Saved::agent_version).to_owned(),
@@ -150,6 +156,7 @@ impl InitialState {
             generation,
             version: self.version.clone(),
             boot_id: edge::boot_id(),
+            proven_join: self.join_setting.is_proven.then_some(self.join_setting.fingerprint),
         };
         let state = Saved::new(author, &self.local, self.address_book.clone(), clock.moment());
         let membership = SavedMembership {
@@ -200,6 +207,7 @@ impl InitialState {
             secret: edge::random(),
         };
         let mut agent = plan.decision.clone().build(parts, clock::unix_millis(), now);
+        agent.set_join_setting(self.join_setting.clone());
         agent.handle_search(
             SearchInput::Begin { members: &plan.members, has_names: !setup.join.is_empty() },
             now,
@@ -215,4 +223,14 @@ impl InitialState {
         }
         agent
     }
+}
+
+/// The order of the entries does not count.
+fn join_fingerprint(setup: &NodeSetup) -> u64 {
+    let addresses = setup.join.iter().map(ToString::to_string);
+    let programs =
+        setup.join_programs.iter().map(|program| format!("{} {}", program.name, program.args.join(" ")));
+    addresses
+        .chain(programs)
+        .fold(0, |sum, entry| sum.wrapping_add(xxhash_rust::xxh3::xxh3_64(entry.as_bytes())))
 }

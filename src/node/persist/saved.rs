@@ -32,6 +32,8 @@ pub(crate) struct StateAuthor {
     pub(crate) version: String,
     /// The boot of the host to which the results of checks belong.
     pub(crate) boot_id: Option<&'static str>,
+    /// See [`Agent::proven_join`].
+    pub(crate) proven_join: Option<u64>,
 }
 
 impl From<&Agent> for StateAuthor {
@@ -43,6 +45,7 @@ impl From<&Agent> for StateAuthor {
             generation: identity.generation,
             version: agent.config().agent_version().to_owned(),
             boot_id: edge::boot_id(),
+            proven_join: agent.proven_join(),
         }
     }
 }
@@ -150,6 +153,11 @@ impl Saved {
     /// The first format has no name.
     pub(crate) fn is_of(&self, node: &NodeName) -> bool {
         self.node.is_empty() || self.node.eq_ignore_ascii_case(node.as_str())
+    }
+
+    /// See [`Agent::proven_join`].
+    pub(crate) fn proven_join(&self) -> Option<u64> {
+        self.services_from_files.iter().find_map(|item| item.strip_prefix(JOIN_MARK)?.parse().ok())
     }
 
     fn boot_id(&self) -> Option<&str> {
@@ -264,7 +272,7 @@ fn around_entries<'a>(
     let limited =
         local.checks.values().map(|c| &c.definition).filter(|d| d.output_bytes_max != OUTPUT_BYTES_MAX);
     checks.extend(limited.map(|d| limit_of(&d.id, d.output_bytes_max)));
-    services.extend(run_items(&author.version, author.boot_id));
+    services.extend(run_items(&author.version, author.boot_id, author.proven_join));
     ((author.generation, author.node_id), (address_book, author.node.to_string(), services, checks))
 }
 
@@ -274,6 +282,7 @@ const MARK: char = '\u{1}';
 const VERSION_MARK: &str = "\u{1}\u{1}";
 /// The number 2 is taken, because stored files have it.
 const BOOT_MARK: &str = "\u{1}\u{3}";
+const JOIN_MARK: &str = "\u{1}\u{4}";
 
 /// An instance that is suspended.
 fn suspended(id: &str) -> String {
@@ -290,10 +299,11 @@ fn read_limit(text: &str) -> Option<(&str, usize)> {
     Some((id, bytes.parse().ok()?))
 }
 
-/// The version in the node's record, which the next run repeats at first, and the boot ID.
-fn run_items(version: &str, boot_id: Option<&str>) -> Vec<String> {
+/// The version in the node's record, which the next run repeats at first, the boot ID, and the proven `join`.
+fn run_items(version: &str, boot_id: Option<&str>, proven_join: Option<u64>) -> Vec<String> {
     let boot = boot_id.map(|id| format!("{BOOT_MARK}{id}"));
-    [format!("{VERSION_MARK}{version}")].into_iter().chain(boot).collect()
+    let join = proven_join.map(|fingerprint| format!("{JOIN_MARK}{fingerprint}"));
+    [format!("{VERSION_MARK}{version}")].into_iter().chain(boot).chain(join).collect()
 }
 
 fn save_service(s: &ServiceRecord) -> SavedService {

@@ -68,6 +68,7 @@ fn author(generation: u64) -> StateAuthor {
         generation: Generation(generation),
         version,
         boot_id: None,
+        proven_join: (generation == 2).then_some(7),
     }
 }
 

@@ -63,6 +63,7 @@ pub use keys::history::KeyHistory;
 pub use keys::keyring::Keyring;
 pub use keys::sealing::MissingKey;
 pub use keys::transition::FormerEnvelope;
+pub use lifecycle::JoinSetting;
 pub use lifecycle::{Identity, SearchInput};
 pub use members::ForceLeaveError;
 pub use members::availability::PortCheck;

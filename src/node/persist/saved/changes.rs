@@ -111,7 +111,7 @@ struct SavedEntry<T> {
 struct Entries {
     services: BTreeMap<String, SavedEntry<SavedService>>,
     checks: BTreeMap<String, SavedEntry<SavedCheck>>,
-    /// The items that describe the run: its version and its boot.
+    /// The items that describe the run: its version, its boot and its `join`.
     version: Vec<String>,
 }
 
@@ -139,7 +139,7 @@ impl Saved {
     }
 
     fn take_entries(&mut self) -> Entries {
-        let version = run_items(self.agent_version(), self.boot_id());
+        let version = run_items(self.agent_version(), self.boot_id(), self.proven_join());
         let mut services_from_files: BTreeSet<String> =
             std::mem::take(&mut self.services_from_files).into_iter().collect();
         let (mut checks_from_files, mut limits) = (BTreeSet::new(), BTreeMap::new());

@@ -7,6 +7,7 @@ use crate::virtual_time::process::SimulatedProcess;
 use crate::virtual_time::requests::{Addresses, command};
 use futures_util::future::join_all;
 use rand::rngs::SmallRng;
+use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -307,7 +308,7 @@ fn host_that_switches_keys_spreads_no_drain_and_obeys_its_own_until_it_has_its_p
 }
 
 /// Reinstalled hosts form a cluster with the new key and without drains, which the other hosts join early if it is large enough.
-/// `join` always lists a host that keeps its disk, because the switch would otherwise be a move.
+/// `join` always lists a host that keeps its disk, because this `join` is new, and the switch would otherwise be a move.
 #[test]
 fn drains_survive_the_rollout_of_a_key_file_in_which_hosts_are_reinstalled() {
     for seed in shoal_testkit::seeds(1..21) {
@@ -336,6 +337,43 @@ fn drains_survive_the_rollout_of_a_key_file_in_which_hosts_are_reinstalled() {
             }
             sleep(seconds(60)).await;
             for host in (0..HOSTS).map(HostId) {
+                assert_eq!(listed(host).await.unwrap(), drains, "seed {seed}, {host:?}");
+            }
+        });
+    }
+}
+
+/// The seed has lost the drains with its disk, and the others cannot find each other through `join`.
+#[test]
+fn drains_survive_a_new_key_file_although_the_only_seed_is_reinstalled() {
+    for seed in shoal_testkit::seeds(1..21) {
+        let rng = &mut SmallRng::seed_from_u64(seed);
+        let hosts = rng.random_range(2..=HOSTS);
+        script(&DayPlan { seed, ..DayPlan::calm(hosts) }, async |day| {
+            day.audits_writes.set(false);
+            for number in 0..hosts {
+                day.host(HostId(number)).configure("east", "'h0'", None);
+                begin(day, number, Outage(Stop, AtOnce), 0).await.unwrap();
+                sleep(seconds(5)).await;
+            }
+            for node in ["h0", "h1", "absent"] {
+                insist(FIRST, &format!("/v1/shoal/drains/{node}?force"), &Value::Null).await;
+            }
+            sleep(seconds(10)).await;
+            let drains = listed(FIRST).await.unwrap();
+            assert_eq!(drains.len(), 3);
+
+            (0..hosts).for_each(|number| day.host(HostId(number)).write("gossip.key", &key(50).to_base64()));
+            reinstall(day, FIRST, &RefCell::default()).await;
+            let mut others = Vec::from_iter(1..hosts);
+            others.shuffle(rng);
+            for number in others {
+                sleep(seconds([0, 5, 20, 1_200][rng.random_range(0..4)])).await;
+                begin(day, number, Outage(if rng.random() { Stop } else { Kill }, AtOnce), 0).await.unwrap();
+            }
+
+            sleep(seconds(60)).await;
+            for host in (0..hosts).map(HostId) {
                 assert_eq!(listed(host).await.unwrap(), drains, "seed {seed}, {host:?}");
             }
         });

@@ -3,6 +3,7 @@
 use super::Agent;
 #[cfg(doc)]
 use crate::core::Event;
+use crate::core::JoinSetting;
 use crate::core::callers::CallerExchange;
 use crate::core::config::Effective;
 use crate::core::context::Cx;
@@ -470,6 +471,16 @@ impl Agent {
     /// Adds the drains that the last run has saved. Call this after restoring the catalog, and before the first lookup.
     pub fn restore_drains(&mut self, saved: &DrainLedger, now: Instant) {
         self.input(now, |agent| agent.drains.restore(saved, agent.replica.catalog(), &agent.cx));
+    }
+
+    /// Says what the last run knew about the `join` setting. Call this before the first input.
+    pub fn set_join_setting(&mut self, setting: JoinSetting) {
+        self.lifecycle.set_join_setting(setting);
+    }
+
+    /// The fingerprint of the `join` setting, if that has led to a member. The next run needs it.
+    pub fn proven_join(&self) -> Option<u64> {
+        self.lifecycle.proven_join()
     }
 
     // ---- this node

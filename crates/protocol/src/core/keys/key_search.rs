@@ -13,7 +13,8 @@
 //!
 //! Such a switch can also happen in the middle of a rollout, if many hosts are new or reinstalled. Those have no remote drains, so
 //! the agent must take the cluster's drains along. It must not take them to another cluster, whose hosts can have the same names.
-//! In a move, `join` lists only the new cluster. So a switch is part of a rollout if `join` has also led to a live member.
+//! In a move, `join` lists only the new cluster. So a switch is part of a rollout if `join` has also led to a live member, in this run
+//! or an earlier one.
 
 use super::keyring::Keyring;
 use crate::core::Outgoing;
@@ -58,6 +59,8 @@ pub(crate) struct KeySearchRound {
     pub(crate) members: usize,
     /// Whether `join` has the address of one of them.
     pub(crate) joins_members: bool,
+    /// Whether it has, or had until that host was reinstalled.
+    pub(crate) leads_home: bool,
 }
 
 pub(crate) struct KeySearch {
@@ -81,7 +84,7 @@ pub(crate) struct KeySearch {
     /// The number of responders in the round before.
     responded: usize,
     may_switch: bool,
-    /// Whether `join` had the address of a live member in any round.
+    /// Whether `join` has led to this cluster in any round.
     has_joined_members: bool,
     /// Whether any responder's keyring is more than the key file.
     has_met_changed_keys: bool,
@@ -211,7 +214,7 @@ impl KeySearch {
             .any(|response| response.has_changed_keys);
         self.may_switch =
             has_fellow || (now >= self.decides_from && (is_move || responders.len() > round.members));
-        self.has_joined_members |= round.joins_members;
+        self.has_joined_members |= round.leads_home;
         (self.responded, self.join) = (responders.len(), round.join);
         if self.may_switch {
             self.pause = PAUSE_MIN;

@@ -191,6 +191,11 @@ impl Lifecycle {
     /// Call this at the end of each input: this node announces itself when it is no longer alone.
     pub(crate) fn follow_members(&mut self, lower: &mut LowerParts<'_>, cx: &mut Cx) {
         let is_alone = lower.members.peers().live().is_empty();
+        if !is_alone && !self.join_setting.is_proven {
+            let mut join = self.join.given().chain(self.printed.sample());
+            self.join_setting.is_proven =
+                join.any(|addr| addr == cx.own.addr() || lower.members.peers().is_live_at(addr));
+        }
         self.naming.note_company(!is_alone, cx);
         if let Some(program) = self.program.as_mut().filter(|_| is_alone != self.join.was_alone()) {
             program.handle_company(is_alone, cx.now);
@@ -243,10 +248,11 @@ impl Lifecycle {
             }
         }
         let joins_members = members.iter().any(|addr| join.contains(addr) || self.printed.contains(*addr));
+        let leads_home = joins_members || self.join_setting.leads_home(&join, !members.is_empty());
         let failed = healing::failed_by_recency(lower.members.peers(), cx.now);
         let others = self.address_book(lower.members.peers(), cx);
         lower.keys.key_search(
-            KeySearchRound { join, others, failed, members: members.len(), joins_members },
+            KeySearchRound { join, others, failed, members: members.len(), joins_members, leads_home },
             &request,
             cx,
         );

@@ -10,6 +10,7 @@ mod crowding;
 mod drains;
 mod healing;
 mod join_schedule;
+mod join_setting;
 mod leave;
 mod naming;
 mod own_node;
@@ -39,6 +40,7 @@ use crate::wire::{Frame, record};
 use bytes::Bytes;
 use crowding::JoinCrowding;
 use join_schedule::{ADMISSION_WAIT, JoinSchedule};
+pub use join_setting::JoinSetting;
 use leave::{LeaveAnnouncement, LeaveOutput};
 use naming::Naming;
 use program::{PrintedAddresses, ProgramSchedule};
@@ -60,6 +62,7 @@ enum Ending {
 /// This node's membership, from its first join request to its last datagram.
 pub(crate) struct Lifecycle {
     join: JoinSchedule,
+    join_setting: JoinSetting,
     bootstrap: CatalogBootstrap,
     /// The run that saved the state with which this one began.
     saved_generation: Option<Generation>,
@@ -150,6 +153,7 @@ impl Lifecycle {
         Self {
             join: JoinSchedule::new(seed, cx.now),
             bootstrap: CatalogBootstrap::complete(),
+            join_setting: JoinSetting::default(),
             saved_generation: None,
             program,
             printed,
@@ -232,6 +236,7 @@ impl Lifecycle {
     /// After a switch of keys, the registrations still come from the saved state.
     pub(crate) const fn carry_over(&mut self, old: &Self) {
         self.saved_generation = old.saved_generation;
+        self.join_setting.fingerprint = old.join_setting.fingerprint;
     }
 
     /// The command that repeats this record of an earlier run, if it is a [drain](drains) that the saved state has missed.
@@ -253,6 +258,14 @@ impl Lifecycle {
 
     pub(crate) const fn waits_to_leave(&self) -> bool {
         matches!(self.postponed, Some((Ending::Leave, _)))
+    }
+
+    pub(crate) fn set_join_setting(&mut self, setting: JoinSetting) {
+        self.join_setting = setting;
+    }
+
+    pub(crate) fn proven_join(&self) -> Option<u64> {
+        self.join_setting.is_proven.then_some(self.join_setting.fingerprint)
     }
 
     /// An agent in the middle of its join has nobody to tell yet, but members count on it: they have admitted it, or know
