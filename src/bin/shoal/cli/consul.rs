@@ -4,11 +4,11 @@ use super::support::args::Common;
 use crate::console::Exit;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use crate::consul_config::{ConsulHost, ConsulSettings, ListenerOptions, PortSwap, translate};
+use crate::consul_config::{ApiAccess, ConsulHost, ConsulSettings, ListenerOptions, PortSwap, translate};
 use crate::registrar::consul::{ConsulAgent, CopyDirections, PrimaryAgent, deregister, diff, keep};
 use crate::registrar::settings::is_on;
 use crate::registrar::{server_url, until_signal};
-use clap::builder::{PossibleValuesParser, TypedValueParser as _};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use shoal::client::Client;
 use shoal::host::outbound::{ServerUrl, TlsFiles};
 use shoal::host::subnet::Subnet;
@@ -78,6 +78,10 @@ enum ConsulTask {
         /// Keep the HTTP API open to this network without a token, such as 172.26.64.0/20 (repeatable)
         #[arg(long, value_name = "NETWORK", value_delimiter = ',', value_parser = network)]
         trust: Vec<Subnet>,
+
+        /// Who may use the API over TCP; required if Consul has ACLs or restricts its callers in another way
+        #[arg(long, value_name = "WHO", value_parser = api_access(), conflicts_with = "trust")]
+        access: Option<ApiAccess>,
     },
 
     /// Move this host's Consul agent to new ports, so that Shoal can take the old ports
@@ -167,6 +171,11 @@ impl BothAgents {
     }
 }
 
+fn api_access() -> impl TypedValueParser<Value = ApiAccess> {
+    PossibleValuesParser::new(["tokens", "open"])
+        .map(|word| if word == "open" { ApiAccess::Open } else { ApiAccess::Tokens })
+}
+
 fn print_config(
     paths: &[PathBuf],
     listeners: &ListenerOptions,
@@ -179,7 +188,9 @@ fn print_config(
     for warning in &file.warnings {
         output.error(format_args!("warning: {warning}"));
     }
-    output.raw(file.text.as_bytes())
+    // The output usually replaces a file in use, so even a refusal prints a complete one.
+    output.raw(file.text.as_bytes())?;
+    file.undecided.map_or(Ok(()), |question| Err(CliFailure::usage(question)))
 }
 
 fn swap_ports(
@@ -203,8 +214,8 @@ pub(super) async fn consul(args: ConsulCommand, output: &mut Output<'_>) -> Resu
             let (consul, shoal) = agents.connect(output)?;
             return diff(&consul, &shoal, agents.primary, output).await;
         }
-        Some(ConsulTask::Config { paths, no_listeners, trust }) => {
-            let listeners = ListenerOptions { omit: no_listeners, trusted: trust };
+        Some(ConsulTask::Config { paths, no_listeners, trust, access }) => {
+            let listeners = ListenerOptions { omit: no_listeners, trusted: trust, access };
             return print_config(&paths, &listeners, output).map(|()| Exit::Done);
         }
         Some(ConsulTask::SwapPorts { paths, env_file, undo }) => {

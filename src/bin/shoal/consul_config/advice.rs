@@ -9,7 +9,7 @@ type AdviceTable = [(&'static [&'static str], &'static str)];
 const RESTRICTIONS: &AdviceTable = &[
     (
         &["acl.enabled", "acl.default_policy", "acl_datacenter", "acl_default_policy"],
-        "Shoal has no ACLs, so callers of its API may read and register every service, and DNS hides none. Restrict the API with [access] or http_token_file",
+        "Shoal has no ACLs, and DNS hides no service. Restrict the API with [access] or http_token_file",
     ),
     (
         &["http_config.block_endpoints"],

@@ -5,8 +5,8 @@
 //! or the operator names the networks to [trust](super::trust).
 
 use super::host::{ConsulAddress, ConsulHost, ExpandedAddresses};
-use super::trust::TrustedAccess;
-use super::{ConsulSettings, ListenerOptions, ShoalFile};
+use super::trust::{TrustedAccess, restriction_of};
+use super::{ApiAccess, ConsulSettings, ListenerOptions, ShoalFile};
 use std::net::{IpAddr, Ipv4Addr};
 
 /// Lower ports need `CAP_NET_BIND_SERVICE`.
@@ -171,6 +171,22 @@ pub(super) fn translate(
     let mut warnings = Vec::new();
     for listener in &listeners {
         warnings.extend(listener.translate(consul, trusted.as_ref(), settings)?);
+    }
+    let has_api = listeners.iter().any(|listener| listener.name != "dns" && listener.uses_port());
+    match (options.access, restriction_of(consul)) {
+        _ if options.omit || !has_api => {}
+        (Some(ApiAccess::Open), _) | (None, None) => {}
+        (Some(ApiAccess::Tokens), _) => file.set("http_require_token", true),
+        (None, Some(key)) => {
+            let question = format!(
+                "{key}: Consul restricts its callers, and Shoal does not enforce that, so this file closes the API. Before you swap \
+                 the ports, repeat the command with --access tokens if the callers have tokens in Shoal, or with --access open to admit \
+                 everybody whom [access] does not exclude (docs/consul.md#decide-on-access)"
+            );
+            file.comment(&question);
+            file.set("http_require_token", true);
+            file.undecided = Some(question);
+        }
     }
     if options.omit {
         file.comment("Without --no-listeners, this command also prints the API and DNS addresses.");

@@ -35,6 +35,8 @@ pub(crate) struct ShoalFile {
     pub(crate) text: String,
     /// The comments that must not be overlooked: Shoal would allow more than Consul, lock callers out, or not start.
     pub(crate) warnings: Vec<String>,
+    /// What the operator has to decide before the file is used.
+    pub(crate) undecided: Option<String>,
 }
 
 impl ShoalFile {
@@ -59,6 +61,17 @@ pub(crate) struct ListenerOptions {
     pub(crate) omit: bool,
     /// The networks that keep their access to plain HTTP.
     pub(crate) trusted: Vec<Subnet>,
+    /// `None` until the operator has decided.
+    pub(crate) access: Option<ApiAccess>,
+}
+
+/// Who may use the API over TCP, in place of Consul's own restrictions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ApiAccess {
+    /// Callers with a token.
+    Tokens,
+    /// Everybody whom `[access]` does not exclude.
+    Open,
 }
 
 pub(crate) fn translate(
@@ -119,6 +132,14 @@ fn scripts_and_log(consul: &mut ConsulSettings, file: &mut ShoalFile) -> Result<
     }
     if consul.optional_flag("enable_local_script_checks")?.unwrap_or(from_callers) {
         file.set("enable_local_script_checks", true);
+    }
+    if consul.flag("enable_agent_tls_for_checks")? {
+        file.warn(
+            "enable_agent_tls_for_checks: Shoal's checks present no client certificate, so the check of a server that demands one \
+             stays critical. Before step 4, replace it with a script check, such as curl --fail --cert FILE --key FILE URL. If the \
+             server only has a private CA, set SSL_CERT_FILE for the agent."
+                .to_owned(),
+        );
     }
     if let Some(level) = consul.text("log_level")?.map(|level| level.to_lowercase()) {
         file.set("log_level", if level == "err" { "error" } else { &level });

@@ -166,6 +166,7 @@ fn lost_restrictions_and_privileged_ports_are_warnings() {
         (r#"http_config { block_endpoints = ["/v1/agent"] }"#, "http_config.block_endpoints"),
         (r#"http_config { allow_write_http_from = ["::1/128"] }"#, "http_config.allow_write_http_from"),
         (r#"tls { https { tls_min_version = "TLSv1_3" } }"#, "tls.https.tls_min_version"),
+        ("enable_agent_tls_for_checks = true", "enable_agent_tls_for_checks"),
         (r#"unix_sockets { mode = "0600" }"#, "unix_sockets"),
     ] {
         let file = translated_on("eth0=10.0.0.5/24", &[consul]).unwrap();
@@ -176,13 +177,41 @@ fn lost_restrictions_and_privileged_ports_are_warnings() {
     }
 }
 
+#[test]
+fn api_that_consul_restricts_stays_closed_until_the_operator_decides() {
+    for restriction in [
+        "",
+        "acl { enabled = false }",
+        "acl { enabled = true }",
+        r#"http_config { block_endpoints = ["/"] }"#,
+    ] {
+        for (omit, access) in
+            [(false, None), (true, None), (false, Some(ApiAccess::Open)), (false, Some(ApiAccess::Tokens))]
+        {
+            let directory = tempfile::tempdir().unwrap();
+            std::fs::write(directory.path().join("consul.hcl"), restriction).unwrap();
+            let mut settings = ConsulSettings::default();
+            settings.read(directory.path()).unwrap();
+
+            let options = ListenerOptions { omit, access, trusted: Vec::new() };
+            let file = translate(settings, &host("eth0=10.0.0.5/24"), &options).unwrap();
+
+            let is_undecided =
+                !omit && access.is_none() && !["", "acl { enabled = false }"].contains(&restriction);
+            let is_closed = file.text.parse::<toml::Table>().unwrap().contains_key("http_require_token");
+            let expected = (is_undecided, is_undecided || access == Some(ApiAccess::Tokens));
+            assert_eq!((file.undecided.is_some(), is_closed), expected, "{restriction} {options:?}");
+        }
+    }
+}
+
 const DOCKER_HOST: &str = "eth0=10.0.0.5/24 docker0=172.17.0.1/16";
 
 fn with_trust(consul: &str, networks: &[&str], omit: bool) -> Result<ShoalFile, String> {
     let mut settings = ConsulSettings::default();
     settings.add("f", consul)?;
     let trusted = networks.iter().map(|text| Subnet::parse_or_address(text).unwrap()).collect();
-    translate(settings, &host(DOCKER_HOST), &ListenerOptions { omit, trusted })
+    translate(settings, &host(DOCKER_HOST), &ListenerOptions { omit, trusted, access: None })
 }
 
 #[test]

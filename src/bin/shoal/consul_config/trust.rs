@@ -9,7 +9,7 @@ use shoal::host::subnet::Subnet;
 use shoal::node::net::place::is_link_local;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The keys with which Consul refuses some callers of plain HTTP.
+/// The keys with which Consul refuses some callers of its API.
 const RESTRICTIONS: [&str; 5] = [
     "acl.enabled",
     "acl_datacenter",
@@ -17,6 +17,11 @@ const RESTRICTIONS: [&str; 5] = [
     "http_config.block_endpoints",
     "http_config.allow_write_http_from",
 ];
+
+/// A key with which Consul refuses some callers, if it has one.
+pub(super) fn restriction_of(consul: &ConsulSettings) -> Option<&'static str> {
+    RESTRICTIONS.into_iter().find(|key| consul.is_set(key))
+}
 
 pub(super) struct TrustedAccess {
     pub(super) address: ConsulAddress,
@@ -31,7 +36,7 @@ impl TrustedAccess {
         consul: &ConsulSettings,
         host: &ConsulHost,
     ) -> Result<Self, String> {
-        if let Some(key) = RESTRICTIONS.into_iter().find(|key| consul.is_set(key)) {
+        if let Some(key) = restriction_of(consul) {
             return Err(format!(
                 "--trust would admit callers that Consul restricts with {key}: expected tokens instead (docs/access.md)"
             ));

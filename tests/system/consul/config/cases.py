@@ -134,7 +134,7 @@ class Case:
 
     def differences(self) -> Iterator[Difference]:
         """Runs the translation."""
-        self.translation = shoal(self.host, "consul", "config", CONSUL_DIRECTORY)
+        self.translation = shoal(self.host, "consul", "config", "--access=open", CONSUL_DIRECTORY)
         (CASE / "from-consul.toml").write_text(self.translation)
         gossip_keys = ["advertise_addr"] if "advertise_addr" in self.settings else ["bind_addr"]
         try:

@@ -196,7 +196,7 @@ class Site:
         for host in self.servers + self.clients:
             host.operate(*manual.blocks("1."))
         self.compare(self.clients[0], "installed")
-        self.swap_ports("".join(manual.blocks("3.")))
+        self.swap_ports("".join(manual.blocks("3.")).replace("consul config", "consul config --access open"))
         self.deploy("v2")
         self.move_registrations(*manual.blocks("4."))
         deregister, leave = manual.blocks("5.")
