@@ -273,9 +273,12 @@ impl Access {
         if caller.credential == Credential::Invalid && matches!(permission, Permission::Consul { .. }) {
             caller.credential = Credential::ForConsul;
         }
-        // A deregistration can name the check that stands for the node's maintenance.
+        // A deregistration can name the check that stands for the node's maintenance, and a new check can be the node's.
+        let may_concern_node = |path: &str| {
+            ["/deregister", "/check/register", "/catalog/register"].iter().any(|part| path.contains(part))
+        };
         let may_steer = matches!(permission, Permission::Steer | Permission::Reload)
-            || (permission == Permission::Register && parts.uri.path().contains("/deregister"));
+            || (permission == Permission::Register && may_concern_node(parts.uri.path()));
         caller.is_operator = may_steer && policy.is_operator(peer, parts);
         let mut verdict =
             browsers::check(&policy, peer, parts).and_then(|()| policy.check(caller, permission));

@@ -31,7 +31,7 @@ pub(crate) enum Permission<'a> {
     Scripts,
     /// To change the node or its place in the cluster.
     Administer,
-    /// To stop the agent, change its membership or configuration, or drain its node. Like [`Self::Administer`], but without
+    /// To stop the agent, change its membership or configuration, or drain its node or give it a check. Like [`Self::Administer`], but without
     /// a rule it is only for an [operator](Requester::is_operator).
     Steer,
     /// Like [`Self::Steer`], but no rule excludes the agent's user on the Unix socket. That user can send SIGHUP anyway, and

@@ -99,6 +99,20 @@ impl Call {
     /// Like [`Self::may_register`], for a check.
     pub(crate) fn may_register_check(&self, definition: &CheckDefinition) -> Result<(), Failure> {
         self.may_change_checks_of(definition.service_id.as_ref())?;
+        let view = self.app.view.load();
+        let known = view.local().checks.get(&definition.id);
+        if definition.service_id.is_none() && known.is_none_or(|check| check.definition.service_id.is_some())
+        {
+            self.permits(Permission::Steer).map_err(|failure| {
+                let text = format!(
+                    "check {:?} has no ServiceID, so its failure would take every service of this host out of lookups: expected \
+                     the ServiceID of an instance, or an operator as the caller (docs/access.md); {}",
+                    definition.id.as_str(),
+                    failure.text
+                );
+                Failure { text, ..failure }
+            })?;
+        }
         self.may_take_id(definition)
     }
 

@@ -292,3 +292,32 @@ async fn every_route_has_a_rule_and_admits_exactly_its_callers() {
     }
     assert!(wrong.is_empty(), "{} cases, such as {:#?}", wrong.len(), &wrong[..wrong.len().min(30)]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_an_operator_creates_a_check_of_the_node() {
+    let (api, _) = api_with_web("").await;
+    let status = async |uid: u32, path: &str, body: &str| {
+        let mut request = World::request("PUT", &format!("/v1/{path}"), body);
+        request.extensions_mut().insert(Caller::Unix { uid, gid: uid, pid: None });
+        let Ok(reply) = api.answer(request).await;
+        reply.status().as_u16()
+    };
+    let (check, user) = (r#"{"Name": "alive", "TTL": "1h"}"#, 54_321);
+    let in_catalog = r#"{"Node": "n1", "Address": "10.0.0.1", "Check": {"Name": "other"}}"#;
+
+    for (uid, path, body, expected) in [
+        (user, "agent/check/register", check, 403),
+        (user, "catalog/register", in_catalog, 403),
+        (0, "catalog/register", in_catalog, 200),
+        (user, "agent/check/register", r#"{"Name": "alive", "TTL": "1h", "ServiceID": "web"}"#, 200),
+        (user, "agent/check/register", check, 403),
+        (user, "agent/check/deregister/alive", "", 200),
+        (0, "agent/check/register", check, 200),
+        (user, "agent/check/register", check, 200),
+        (user, "agent/check/pass/alive", "", 200),
+        (user, "agent/check/deregister/alive", "", 200),
+        (user, "agent/check/register", check, 403),
+    ] {
+        assert_eq!(status(uid, path, body).await, expected, "{uid}: {path} {body}");
+    }
+}
