@@ -345,3 +345,37 @@ fn findings_match_the_sections_of_the_doctor_page() {
     sections.sort_unstable();
     assert_eq!(names, sections);
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn notes_a_dead_address_of_a_service_that_this_host_looks_up_and_no_server_notices() {
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    let server = std::net::TcpListener::bind("127.0.0.1:0").expect("binds");
+    server.set_nonblocking(true).expect("works");
+    let port = server.local_addr().expect("is bound").port();
+    // No test server has port 9.
+    for (name, id, port) in
+        [("web", "live", port), ("web", "dead", 9), ("log", "log:udp", 9), ("unused", "unused", 9)]
+    {
+        let body = serde_json::json!({"Name": name, "ID": id, "Port": port, "OnAgentFailure": "critical"});
+        agent.put("/v1/agent/service/register", &body.to_string());
+    }
+    for name in ["web", "log"] {
+        agent.get(&format!("/v1/shoal/resolve/{name}"));
+    }
+    let refusing = |report: &Value| -> Vec<String> {
+        let all = report["findings"].as_array().into_iter().flatten();
+        let refusals = all.filter(|finding| finding["name"] == "instance_refuses");
+        refusals.map(|finding| format!("{} {}", finding["severity"], finding["about"])).collect()
+    };
+
+    let (report, code) =
+        found(agent.socket(), &[], |report| report["well"] == true && !refusing(report).is_empty());
+
+    assert_eq!((refusing(&report), code), (vec![r#""note" "dead on one""#.to_owned()], Some(0)));
+    assert_eq!(server.accept().map(drop).map_err(|error| error.kind()), Err(std::io::ErrorKind::WouldBlock));
+    for flags in [&["--local"][..], &["--service", "log"]] {
+        assert_eq!(refusing(&found(agent.socket(), flags, |_| true).0), [""; 0], "{flags:?}");
+    }
+}

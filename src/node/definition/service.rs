@@ -183,7 +183,7 @@ pub(super) fn define(raw: RawService) -> Result<ServiceDefinition, Invalid> {
     if raw.name.is_empty() {
         return Err(Invalid::new("Missing service name"));
     }
-    if matches!(raw.address.as_str(), "0.0.0.0" | "::" | "[::]") {
+    if without_brackets(&raw.address).parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_unspecified()) {
         return Err(Invalid::new(format!(
             "Invalid service address {:?}: expected one at which others reach it, or none to use the node's address",
             raw.address

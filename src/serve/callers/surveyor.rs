@@ -101,6 +101,15 @@ impl CallerSurveyor {
         self.survey(CallerSelection::ServiceNames, since).await
     }
 
+    /// The services that this host has looked up in its own cluster within an hour. The latest come first.
+    pub(crate) fn latest_services(&self) -> Vec<String> {
+        const SERVICES_MAX: usize = 32;
+        let since = Instant::now() - std::time::Duration::from_hours(1);
+        let mut rows = self.own_callers(CallerSelection::ServiceNames, since).rows;
+        rows.sort_by_key(|row| row.age_ms);
+        rows.into_iter().map(|row| row.service).take(SERVICES_MAX).collect()
+    }
+
     fn own_callers(&self, selection: CallerSelection, since: Instant) -> MemberCallers {
         let mut own = MemberCallers {
             node: self.own,

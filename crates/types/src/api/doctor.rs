@@ -14,6 +14,9 @@ pub struct DoctorResponse {
     pub refusals: Vec<RefusalEntry>,
     pub restricts_changes: bool,
     pub warnings: Vec<String>,
+    /// The services that this host has looked up lately, the latest first. Only for a caller who may list callers.
+    #[serde(default)]
+    pub looked_up: Vec<String>,
 }
 
 responses! {

@@ -50,7 +50,7 @@ responses! {
     /// What commands need from Consul's `/v1/agent/self`.
     #[serde(rename_all = "PascalCase")]
     AgentSelf { member: SelfMember, config: SelfConfig, debug_config: ShownSettings }
-    SelfMember { #[serde(rename = "Addr")] addr: String }
+    SelfMember { #[serde(rename = "Addr")] addr: String, #[serde(rename = "Port")] port: u16 }
     SelfConfig { #[serde(rename = "NodeName")] node_name: String }
     ShownSettings { dns: Option<String>, dns_domain: Option<String>, prefer: Option<bool>, reads_files: Option<bool> }
 }

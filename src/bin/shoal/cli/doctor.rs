@@ -17,6 +17,7 @@ use crate::doctor::judge::{self, Facts, PoolFacts, SocketPermissions, XdsFacts};
 use crate::doctor::keys::{key_census, key_report};
 use crate::doctor::loopback;
 use crate::doctor::offline;
+use crate::doctor::reachability;
 use crate::doctor::resolver::ResolverFacts;
 use crate::screen::wrap_options;
 use serde_json::{Value, json};
@@ -38,7 +39,8 @@ const MARGIN: usize = 9;
 #[command(
     after_help = "The agent examines itself, its files, its host and the network paths to at most sixteen members,\n\
     unhealthy ones first. This takes up to two seconds. If the agent serves DNS, the command also looks\n\
-    up example.com and this node through the host's resolver. Each finding says what was observed, what\n\
+    up example.com and this node through the host's resolver. Without --local, it then tries up to 32\n\
+    addresses of the services that this host looks up. Each finding says what was observed, what\n\
     it means and what to do, and has its own section in docs/doctor.md. If no agent responds, the\n\
     command examines the socket, the port and the configuration instead.\n\n\
     Exit status: 0 no problems (there may be notes); 1 problems found; 3 no agent at the socket.\n\n\
@@ -92,6 +94,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         refusals,
         restricts_changes,
         warnings,
+        looked_up,
     } = match client.get_with_index(&format!("/v1/shoal/doctor?{query}")).await {
         Ok((diagnostic, _)) => diagnostic,
         Err(error) if is_absent(&error) => {
@@ -148,6 +151,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
     if !args.local && args.node.is_none() {
         let own = Query { node: Some(e.node.clone()), ..Query::default() };
         report.findings.extend(loopback::loopback_only(&routing_rows(&client, None, &own).await?));
+        report.findings.extend(reachability::unreachable_addresses(&client, &looked_up).await);
         report.sort();
     }
     let head = json!({"node": e.node, "cluster": e.cluster, "version": e.version, "examined": e.links.len()});

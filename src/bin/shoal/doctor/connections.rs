@@ -1,9 +1,11 @@
 //! Tries the addresses that callers get. A check proves only that its own target answers, which is often loopback.
 
 use super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
+use super::reachability::returned_addresses;
 use futures_util::{StreamExt as _, stream};
 use shoal::client::{Check, Client, Endpoint, Error, Instance, Member, Query};
 use shoal::host::edge::{AwaitGreeting, Knock};
+use shoal::host::os::connect::connect_unseen;
 use shoal_protocol::model::{
     CheckStatus, HANDSHAKE_ONLY, HealthReport, MemberStatus, PORT_CHECK_KEY, ServiceHealth, WriterReport,
 };
@@ -20,7 +22,7 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 const CONCURRENT_MAX: usize = 128;
 
 #[derive(Debug)]
-enum ConnectOutcome {
+pub(super) enum ConnectOutcome {
     Responds,
     Mute,
     Refused,
@@ -38,13 +40,25 @@ impl ConnectOutcome {
                     Err(_) => Self::Mute,
                 }
             }
-            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Self::Refused,
-            Ok(Err(error)) => Self::Failed(error),
+            Ok(Err(error)) => Self::of_error(error),
             Err(_) => Self::TimedOut,
         }
     }
 
-    fn describe(&self) -> String {
+    /// Makes a connection that the server does not see, so an accepted one counts as a response.
+    pub(super) async fn of_handshake(address: &str, port: u16) -> Self {
+        match timeout(WAIT_MAX, connect_unseen((address, port))).await {
+            Ok(Ok(_)) => Self::Responds,
+            Ok(Err(error)) => Self::of_error(error),
+            Err(_) => Self::TimedOut,
+        }
+    }
+
+    fn of_error(error: io::Error) -> Self {
+        if error.kind() == ErrorKind::ConnectionRefused { Self::Refused } else { Self::Failed(error) }
+    }
+
+    pub(super) fn describe(&self) -> String {
         match self {
             Self::Responds => "accepts connections and responds".to_owned(),
             Self::Mute => format!("accepts connections, but stays mute for {WAIT_MAX:?}"),
@@ -72,7 +86,9 @@ pub(crate) async fn examine_service(client: &Client, name: &str) -> Result<Docto
                 .remedy("run `shoal services` to see the names of the services and the reasons"),
         );
     }
-    let udp = udp_instances(&instances);
+    let rows = returned_addresses(client, name).await;
+    let mut udp = udp_instances(&instances);
+    udp.extend(rows.iter().filter(|row| row.udp).map(|row| (&*row.node, &*row.id)));
     let attempts = returned
         .iter()
         .map(async |endpoint| (endpoint, ConnectOutcome::of(&endpoint.address, endpoint.port).await));
@@ -215,7 +231,7 @@ async fn examine_writer(writer: &WriterReport, why: &str) -> DoctorFinding {
 }
 
 /// The node and ID of each instance that has a UDP check.
-fn udp_instances(instances: &[Instance]) -> BTreeSet<(&str, &str)> {
+pub(super) fn udp_instances(instances: &[Instance]) -> BTreeSet<(&str, &str)> {
     let has_udp_check = |instance: &&Instance| {
         instance.checks.iter().any(|check| check.service_id == instance.service.id && check.kind == "udp")
     };
@@ -242,20 +258,32 @@ fn judge_returned(endpoint: &Endpoint, outcome: &ConnectOutcome, report: &mut Do
         ConnectOutcome::Responds | ConnectOutcome::Mute => {
             return report.pass("connection", format!("{about}: {seen}"));
         }
-        ConnectOutcome::Refused => DoctorFinding::new(
-            FindingName::InstanceRefuses,
-            Severity::Critical,
-            about,
-        )
-        .means("no TCP server listens there, or a firewall rejects this host; UDP is not tested")
-        .remedy("run `ss -ltn` on its host, and compare the server's address and port with the registration"),
-        ConnectOutcome::TimedOut | ConnectOutcome::Failed(_) => {
-            DoctorFinding::new(FindingName::InstanceUnreachable, Severity::Critical, about)
-                .means("lookups return an address that this host cannot reach")
-                .remedy("check the registered address, and the routes and firewalls between the two hosts")
+        ConnectOutcome::Refused | ConnectOutcome::TimedOut | ConnectOutcome::Failed(_) => {
+            failure_finding(about, outcome, Severity::Critical).expect("the connection has failed")
         }
     };
     report.add(finding.seen(seen));
+}
+
+/// `None` if the address has accepted the connection.
+pub(super) fn failure_finding(
+    about: String,
+    outcome: &ConnectOutcome,
+    severity: Severity,
+) -> Option<DoctorFinding> {
+    Some(match outcome {
+        ConnectOutcome::Responds | ConnectOutcome::Mute => return None,
+        ConnectOutcome::Refused => DoctorFinding::new(FindingName::InstanceRefuses, severity, about)
+            .means("no TCP server listens there, or a firewall rejects this host; UDP is not tested")
+            .remedy(
+                "run `ss -ltn` on its host, and compare the server's address and port with the registration",
+            ),
+        ConnectOutcome::TimedOut | ConnectOutcome::Failed(_) => {
+            DoctorFinding::new(FindingName::InstanceUnreachable, severity, about)
+                .means("lookups return an address that this host cannot reach")
+                .remedy("check the registered address, and the routes and firewalls between the two hosts")
+        }
+    })
 }
 
 async fn examine_excluded(Instance { node, service, .. }: &Instance) -> DoctorFinding {

@@ -1,6 +1,6 @@
 //! Finds the local servers that listen only on loopback, where their checks pass while callers are refused.
 //!
-//! It reads the kernel's table of listeners. Monitors run the plain doctor regularly, so it must not connect to any server.
+//! It reads the kernel's table of listeners. So it also covers the services that this host does not look up.
 
 use super::finding::{DoctorFinding, FindingName, Severity};
 use shoal::host::os::listeners::{ListeningSocket, TcpListeners};

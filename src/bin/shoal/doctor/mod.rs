@@ -8,4 +8,5 @@ pub(crate) mod keys;
 pub(crate) mod loopback;
 mod names;
 pub(crate) mod offline;
+pub(crate) mod reachability;
 pub(crate) mod resolver;

@@ -3,6 +3,7 @@
 //! A warning is a function of the present state, not an event. The response to a change carries those about what it has
 //! changed in `X-Shoal-Warning`, which commands print. The doctor lists all of them for as long as they hold.
 
+use crate::host::subnet::Subnet;
 use crate::model::is_loopback;
 use crate::model::{CheckStatus, EntryKey, MemberStatus, ServiceDefinition, ServiceRecord, fault_in_dns};
 use crate::node::definition::options::check_options;
@@ -10,10 +11,16 @@ use crate::node::definition::warnings::short_interval;
 use crate::serve::api::App;
 use crate::view::View;
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Members that a warning names.
 const NAMED_MAX: usize = 8;
+const HOST_NETWORKS: [(Subnet, &str); 4] = [
+    (Subnet { ip: IpAddr::V4(Ipv4Addr::new(172, 17, 0, 0)), bits: 16 }, "in Docker's default network"),
+    (Subnet { ip: IpAddr::V4(Ipv4Addr::new(10, 88, 0, 0)), bits: 16 }, "in Podman's default network"),
+    (Subnet { ip: IpAddr::V4(Ipv4Addr::new(169, 254, 0, 0)), bits: 16 }, "a link-local address"),
+    (Subnet { ip: IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), bits: 10 }, "a link-local address"),
+];
 
 impl App {
     /// All that hold now. Those about files and keys are only for administrators.
@@ -48,7 +55,7 @@ impl App {
             }
         }
         // The node and the parser log these, because embedded nodes have no API.
-        warnings.extend(loopback_address(&view, service));
+        warnings.extend(local_address(&view, service));
         warnings.extend(definition.checks.iter().filter_map(short_interval));
         warnings
     }
@@ -58,7 +65,7 @@ impl App {
         let local = view.local();
         let mut warnings = Vec::new();
         for service in local.services.values() {
-            let mut found = Vec::from_iter(loopback_address(&view, service));
+            let mut found = Vec::from_iter(local_address(&view, service));
             // For a file, the remarks have these with their line.
             if !local.from_files.contains(&EntryKey::Service(service.id.clone())) {
                 if only_of_files {
@@ -115,8 +122,10 @@ impl App {
     }
 }
 
-fn loopback_address(view: &View, service: &ServiceRecord) -> Option<String> {
-    loopback_warning(&service.address, service.port, view.own_member()?.member.addr.ip())
+/// The warning for an address that other hosts may be unable to reach.
+fn local_address(view: &View, service: &ServiceRecord) -> Option<String> {
+    let node = view.own_member()?.member.addr.ip();
+    loopback_warning(&service.address, service.port, node).or_else(|| network_warning(&service.address, node))
 }
 
 /// A further instance of a single writer that passes before anything has checked it.
@@ -139,6 +148,20 @@ fn unproven_writer(
     ))
 }
 
+/// The warning for an instance in a network that every host has for itself, unless its `node` is in that network too. Lookups still
+/// return it, because one host cannot tell such a network from a routed or bridged one.
+fn network_warning(address: &str, node: IpAddr) -> Option<String> {
+    let ip = address.split('%').next()?.parse::<IpAddr>().ok()?.to_canonical();
+    let (network, what) = HOST_NETWORKS.into_iter().find(|(network, _)| network.contains(ip))?;
+    if node.is_loopback() || (network.contains(node) && !address.contains('%')) {
+        return None;
+    }
+    Some(format!(
+        "{address} is {what}, so callers on other hosts may reach nothing there, or something else: unless they can reach it, \
+         serve or publish the port at this node's address, {node}, and register no address"
+    ))
+}
+
 /// The warning for an instance at a loopback address, if its `node` has another kind of address.
 fn loopback_warning(address: &str, port: u16, node: IpAddr) -> Option<String> {
     if !is_loopback(address) || node.is_loopback() {
@@ -152,4 +175,27 @@ fn loopback_warning(address: &str, port: u16, node: IpAddr) -> Option<String> {
         "only this host receives {endpoint}, because it is a loopback address: without an address (--address), all hosts receive \
          this node's address, {node}"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn network_of_each_host_gets_a_warning_unless_the_node_is_in_it() {
+        for (address, node, expected) in [
+            ("172.17.0.2", "10.0.0.5", Some("Docker")),
+            ("::ffff:10.88.3.4", "10.0.0.5", Some("Podman")),
+            ("fe80::1%eth0", "fe80::2", Some("link-local")),
+            ("172.17.0.2", "172.17.5.5", None),
+            ("172.17.0.2", "127.0.0.1", None),
+            ("172.18.0.2", "10.0.0.5", None),
+            ("shop-2", "10.0.0.5", None),
+            ("", "10.0.0.5", None),
+        ] {
+            let warning = network_warning(address, node.parse().unwrap());
+            assert_eq!(warning.is_some(), expected.is_some(), "{address} on {node}");
+            assert!(warning.zip(expected).is_none_or(|(warning, word)| warning.contains(word)));
+        }
+    }
 }

@@ -55,8 +55,11 @@ pub(crate) async fn collect(call: Call) -> HandlerResult {
     let certificates = call.app.reloaded.certificates.load();
     warnings.retain(|warning| !certificates.first_defects.contains(warning));
     let refusals = if call.may(Permission::Callers) { current_refusals(&call.app) } else { Vec::new() };
+    let looked_up =
+        if call.may(Permission::Callers) { call.app.callers.latest_services() } else { Vec::new() };
     json(
         &DoctorResponse {
+            looked_up,
             examination: *found,
             certificate_defects,
             consul_servers,

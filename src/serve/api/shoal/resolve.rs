@@ -20,10 +20,13 @@ struct ResolvedInstance<'a> {
     meta: BTreeMap<&'a str, &'a str>,
     weight: u16,
     status: Health,
+    /// Its server is known not to use TCP.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    udp: bool,
 }
 
 impl<'a> From<&FoundInstance<'a>> for ResolvedInstance<'a> {
-    fn from(FoundInstance { node, record, health, weight, .. }: &FoundInstance<'a>) -> Self {
+    fn from(FoundInstance { node, instance, record, health, weight, .. }: &FoundInstance<'a>) -> Self {
         let address = if record.address.is_empty() {
             node.record.addr.ip().to_string()
         } else {
@@ -43,6 +46,7 @@ impl<'a> From<&FoundInstance<'a>> for ResolvedInstance<'a> {
             meta: record.meta.iter().copied().collect(),
             weight: *weight,
             status: *health,
+            udp: instance.record.excludes_tcp(),
         }
     }
 }

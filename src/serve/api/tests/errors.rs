@@ -573,3 +573,14 @@ async fn body_that_stalls_is_refused_after_30_seconds() {
         tower::ServiceExt::oneshot(world.router.clone(), request).await.expect("routers do not fail");
     assert_eq!((answer.status().as_u16(), began.elapsed().as_secs()), (408, 30));
 }
+
+#[tokio::test(start_paused = true)]
+async fn every_spelling_of_a_wildcard_address_is_refused() {
+    let world = World::new();
+    let api = world.api();
+    for address in ["0.0.0.0", "0:0:0:0:0:0:0:0", "[::0]", "::ffff:0.0.0.0"] {
+        let body = format!(r#"{{"Name": "web", "Address": "{address}"}}"#);
+        let Ok(reply) = api.answer(World::request("PUT", "/v1/agent/service/register", &body)).await;
+        assert_eq!(reply.status(), 400, "{address}");
+    }
+}

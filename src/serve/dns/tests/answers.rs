@@ -542,9 +542,13 @@ fn resolves_named_ports_and_service_names_with_dots() {
 fn instance_with_its_own_name_as_address_is_at_its_node() {
     let mut world = World::empty(Options::default());
     world.node("n1", "10.9.0.1", MemberStatus::Alive, &[]);
-    for (name, address) in
-        [("a", "a.service.consul"), ("b", "B.service.dc1.consul."), ("c.d", "c.d.service.consul")]
-    {
+    for (name, address) in [
+        ("a", "a.service.consul"),
+        ("b", "B.service.dc1.consul."),
+        ("c.d", "c.d.service.consul"),
+        ("e", "n1"),
+        ("f", "N1."),
+    ] {
         world.service("n1", service(name, name, address, 1));
         let answers = world.dig(&format!("{name}.service.consul A")).answers;
         assert_eq!(answers, [format!("{name}.service.consul 0 IN A 10.9.0.1")]);

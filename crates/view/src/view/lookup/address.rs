@@ -1,6 +1,7 @@
 //! The address at which a caller reaches an instance.
 
 use super::FoundInstance;
+use shoal_protocol::model::is_loopback;
 use std::net::{IpAddr, SocketAddr};
 
 /// The addresses that a caller can use.
@@ -21,7 +22,7 @@ pub enum AddressFamily {
 /// The address of an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InstanceAddress<'a> {
-    /// The instance has no address of its own, and uses this one of its node.
+    /// The instance has no address other than its node's name, and uses this one of its node.
     Node(IpAddr),
     /// An IP address.
     Ip(IpAddr),
@@ -78,7 +79,10 @@ impl<'a> FoundInstance<'a> {
     }
 
     fn parse(&self, address: &'a str) -> InstanceAddress<'a> {
-        if address.is_empty() {
+        // Java's frameworks register their host's name, which a name server may not know.
+        let is_own_name = address.trim_suffix('.').eq_ignore_ascii_case(self.node.record.name.as_str());
+        if address.is_empty() || (is_own_name && !is_loopback(address) && address.parse::<IpAddr>().is_err())
+        {
             return InstanceAddress::Node(self.node.record.addr.ip());
         }
         let bare = address.strip_circumfix('[', ']').unwrap_or(address);
