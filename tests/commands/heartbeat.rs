@@ -8,6 +8,7 @@ use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 const SERVICES: &str = "/v1/agent/services";
 const CHECKS: &str = "/v1/agent/checks";
@@ -71,7 +72,7 @@ fn command_is_told_the_socket_unless_it_inherits_one_or_a_stranger_could_take_it
         seen_by(shoal().current_dir(directory).args(run).arg(name).args(["--", "sh", "-c", script]));
     let inherited = seen_by(heartbeat(&agent, &[], script).env("SHOAL_SOCKET", "/other.sock"));
 
-    assert_eq!(fs::canonicalize(&relative).ok(), fs::canonicalize(&socket).ok());
+    assert_eq!(fs::canonicalize(&relative).ok(), fs::canonicalize(socket).ok());
     assert_eq!((Path::new(&relative).is_absolute(), &*inherited), (true, "/other.sock"));
     // Root's default is the machine's own agent.
     if !nix::unistd::geteuid().is_root() {
@@ -81,6 +82,50 @@ fn command_is_told_the_socket_unless_it_inherits_one_or_a_stranger_could_take_it
             .args(&run[..3])
             .args(["--", "sh", "-c", script]);
         assert_eq!(seen_by(&mut without_agent), "unset");
+    }
+}
+
+#[test]
+fn default_drain_lasts_only_while_another_instance_takes_the_traffic() {
+    const DRAIN: Duration = Duration::from_secs(3);
+    let stop = |more: &[&str], other: Option<&str>, signal: Signal, is_withdrawn: bool| {
+        let place = Place::new();
+        let agent = place.start("one", &["--enable-script-checks"]);
+        let mut flags = vec!["--id=own", "--port=9", "--check-script=true", "--interval=1s"];
+        flags.extend(more);
+        let mut running = Running::start(&mut heartbeat(&agent, &flags, "exec sleep 600"));
+        agent.get_until("/v1/shoal/resolve/web", |found| found[0]["id"] == "own");
+        if let Some(fields) = other {
+            agent.put(
+                "/v1/agent/service/register",
+                &format!(r#"{{"Name": "web", "ID": "other", "Port": 10 {fields}}}"#),
+            );
+        }
+        let began = std::time::Instant::now();
+        running.signal(signal);
+        if is_withdrawn {
+            agent.get_until(CHECKS, |checks| checks.get("_service_maintenance:own").is_some());
+            agent.put("/v1/agent/service/maintenance/other?enable=true", "");
+        }
+        running.code();
+        began.elapsed() >= DRAIN
+    };
+    let (term, equal) = (Signal::SIGTERM, Some(""));
+    for (flags, other, signal, is_withdrawn, drains) in [
+        (&[][..], equal, term, false, true),
+        (&["--drain=3s"], None, term, false, true),
+        (&[], equal, term, true, false),
+        (&[], None, term, false, false),
+        (&[], Some(r#", "Priority": 1"#), term, false, false),
+        (&["--single-writer"], equal, term, false, false),
+        (&["--drain=0s"], equal, term, false, false),
+        (&["--stop-signal=TERM"], equal, Signal::SIGINT, false, false),
+    ] {
+        assert_eq!(
+            stop(flags, other, signal, is_withdrawn),
+            drains,
+            "{flags:?} {other:?} {signal} {is_withdrawn}"
+        );
     }
 }
 

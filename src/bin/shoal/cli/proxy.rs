@@ -66,8 +66,9 @@ fn port_name(text: &str) -> Result<String, &'static str> {
 }
 
 fn placement() -> impl TypedValueParser<Value = ConnectionPlacement> {
-    PossibleValuesParser::new(["spread", "together"])
-        .map(|word| if word == "spread" { ConnectionPlacement::Spread } else { ConnectionPlacement::Together })
+    PossibleValuesParser::new(["spread", "together"]).map(|word| {
+        if word == "spread" { ConnectionPlacement::Spread } else { ConnectionPlacement::Together }
+    })
 }
 
 fn patience(text: &str) -> Result<Duration, &'static str> {

@@ -30,8 +30,8 @@ pub(super) const RUN_HELP: &str = "Runs CMD, and keeps an instance alive with he
     exits.\n\n\
     If the agent cannot save the registration, CMD runs anyway and the registration is retried. If no\n\
     agent is running, the command exits with status 3 instead, unless you pass --start-without-agent.\n\n\
-    The first SIGINT or SIGTERM drains the instance, so that lookups stop returning it. After the --drain\n\
-    delay, CMD gets that signal or the --stop-signal. A second one is forwarded immediately, as are HUP,\n\
+    The first SIGINT or SIGTERM drains the instance, so that lookups stop returning it. After the drain,\n\
+    CMD gets that signal or the --stop-signal. A second one is forwarded immediately, as are HUP,\n\
     QUIT, USR1, USR2, WINCH, ALRM and real-time signals. CMD runs in its own process group, so Ctrl-C does\n\
     not reach it early, unless it reads from the terminal. Under systemd, set KillMode=mixed. A\n\
     supervisor's stop timeout must cover the drain and CMD's own shutdown.\n\n\
@@ -40,8 +40,8 @@ pub(super) const RUN_HELP: &str = "Runs CMD, and keeps an instance alive with he
     detaches the running commands from the instance, but does not stop them. A new command can register\n\
     the instance again.\n\n\
     Examples:\n  shoal run web --port 8080 -- python3 -m http.server 8080\n  \
-    shoal run web --port 8080 --drain 5s -- ./serve\n  \
-    shoal run web --port 80 --drain 5s --stop-signal QUIT -- nginx -g 'daemon off;'";
+    shoal run web --port 8080 --drain 10s -- ./serve\n  \
+    shoal run web --port 80 --stop-signal QUIT -- nginx -g 'daemon off;'";
 
 /// Adapts an argument of `shoal heartbeat` to `shoal run`, whose help opens with the flags that everybody needs.
 pub(super) fn for_run(argument: clap::Arg) -> clap::Arg {
@@ -97,7 +97,7 @@ pub(crate) struct Heartbeat {
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     pub(super) ttl: Option<Duration>,
 
-    /// With -- CMD: how long to wait between draining the instance and signalling CMD [default: 0s]
+    /// With -- CMD: how long to wait between draining the instance and signalling CMD [default: up to 3s, while another instance takes the traffic]
     #[arg(long, value_name = "DURATION", value_parser = args::duration_or_zero)]
     pub(super) drain: Option<Duration>,
 

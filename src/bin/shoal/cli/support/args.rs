@@ -235,8 +235,7 @@ pub(in crate::cli) struct CheckFlags {
     #[arg(long, value_name = "HOST:PORT[/SERVICE]")]
     check_grpc: Vec<String>,
 
-    /// Add a health check that runs a shell command: exit status 0 is passing, 1 is warning, anything else is
-    /// critical; repeatable
+    /// Add a health check that runs a shell command: passes only with exit status 0; repeatable
     #[arg(long, value_name = "COMMAND")]
     check_script: Vec<String>,
 
@@ -255,7 +254,7 @@ impl CheckFlags {
         let http = self.check_http.iter().map(CheckSpec::http);
         let tcp = self.check_tcp.iter().map(CheckSpec::tcp);
         let grpc = self.check_grpc.iter().map(CheckSpec::grpc);
-        let script = self.check_script.iter().map(CheckSpec::script);
+        let script = self.check_script.iter().map(|command| CheckSpec::script(without_warning(command)));
         let timed = |check: CheckSpec| {
             let check = self.interval.map_or(check.clone(), |interval| check.interval(interval));
             self.timeout.map_or(check.clone(), |timeout| check.timeout(timeout))
@@ -270,11 +269,39 @@ impl CheckFlags {
     }
 }
 
+/// The agent takes status 1 for a warning, as Consul and Nagios do, but most programs fail with it. Changing the command instead of the
+/// check's definition also works with an older agent.
+fn without_warning(command: &str) -> String {
+    let quoted = command.replace('\'', r"'\''");
+    format!("(eval '{quoted}'); s=$?; [ $s != 1 ] || {{ echo 'exit status 1'; s=2; }}; exit $s")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use jiff::fmt::friendly::SpanParser;
     use proptest::prelude::*;
+
+    #[test]
+    fn script_runs_as_it_is_and_never_exits_with_the_status_of_a_warning() {
+        let run = |script: &str| std::process::Command::new("/bin/sh").args(["-c", script]).output().unwrap();
+        for script in [
+            "",
+            "false",
+            "exit 3",
+            "exec false",
+            "echo \"it's\" '$0' # )",
+            "cat <<E\n'\nE\nexit 1",
+            "set -e; false; true",
+        ] {
+            let (plain, wrapped) = (run(script), run(&without_warning(script)));
+            let expected = plain.status.code().map(|status| if status == 1 { 2 } else { status });
+            assert!(
+                wrapped.status.code() == expected && wrapped.stdout.starts_with(&plain.stdout),
+                "{script}: {wrapped:?}"
+            );
+        }
+    }
 
     #[test]
     fn flags_accept_both_notations_of_durations() {

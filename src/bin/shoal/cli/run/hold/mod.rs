@@ -5,11 +5,14 @@
 
 mod port;
 mod readiness;
+mod substitutes;
 
 use crate::cli::register::print_warning;
 use crate::cli::run::Heartbeat;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
+use futures_util::future::LocalBoxFuture;
+use nix::sys::signal::Signal;
 pub(in crate::cli) use port::is_served_by;
 use readiness::Readiness;
 use shoal::client::{
@@ -29,6 +32,8 @@ const TTL: Duration = Duration::from_secs(10);
 /// Time limit for the call that starts draining, so that an unresponsive agent does not delay the signal.
 /// It is longer than the agent waits for a hanging disk.
 const DRAIN_CALL_MAX: Duration = Duration::from_secs(3);
+/// The longest drain without `--drain`. It covers a rendered file's reload, and leaves 7 s of Docker's stop timeout.
+const DEFAULT_DRAIN_MAX: Duration = Duration::from_secs(3);
 /// Time limit for the first registration, so that an agent that waits for its disk does not delay the command.
 const REGISTER_MAX: Duration = Duration::from_secs(5);
 
@@ -47,8 +52,8 @@ pub(in crate::cli) struct Hold {
     readiness: Readiness,
     /// The interval of heartbeats, if it is not the default.
     every: Option<Duration>,
-    /// The time between the start of the drain and the signal to the command.
-    pub(in crate::cli) drain: Duration,
+    /// The time between the start of the drain and the signal to the command, if it is not the default.
+    drain: Option<Duration>,
 }
 
 impl Hold {
@@ -79,7 +84,7 @@ impl Hold {
         }
         let (chooses_id, status, note) = (args.definition.id.is_none(), args.status, args.note.clone());
         let terms = ClaimTerms { service, chooses_id, attaches, phase: ClaimPhase::Starting, status, note };
-        let (claimant, drain) = (Claimant::new(client.clone(), terms), args.drain.unwrap_or_default());
+        let (claimant, drain) = (Claimant::new(client.clone(), terms), args.drain);
         let readiness = Readiness::new(client.clone(), has_checks);
         let hold = Self { client, claimant, readiness, every: args.every, drain };
         let refused = match timeout(REGISTER_MAX, hold.first_claim()).await {
@@ -133,16 +138,47 @@ impl Hold {
         }
     }
 
-    /// Takes the command out of lookups. An agent that does not answer delays this only by a time limit.
-    pub(in crate::cli) async fn begin_drain(&self, output: &mut Output<'_>) {
-        self.claimant.advance(ClaimPhase::Draining, ListenerOwner::Unknown);
-        match timeout(DRAIN_CALL_MAX, self.claimant.claim()).await {
-            Ok(Ok(())) => {}
-            Ok(Err(e)) => output.note(format_args!("cannot drain {}: {e}", self.claimant.id())),
-            Err(_) => {
-                output.note(format_args!("cannot drain {}: the agent does not answer", self.claimant.id()))
+    /// Takes the command out of lookups, and returns the wait until it may get its `signal`. An agent that does not answer delays
+    /// this only by a time limit.
+    pub(in crate::cli) async fn begin_drain(
+        &self,
+        signal: Signal,
+        output: &mut Output<'_>,
+    ) -> LocalBoxFuture<'_, ()> {
+        // Somebody who presses Ctrl-C does not want to wait.
+        let may_wait =
+            self.drain.is_none() && signal != Signal::SIGINT && self.claimant.phase() == ClaimPhase::Ready;
+        let drain = async {
+            self.claimant.advance(ClaimPhase::Draining, ListenerOwner::Unknown);
+            // Afterwards, the instance may show another holder.
+            let local = if may_wait { self.client.local_services().await.ok() } else { None };
+            self.claimant
+                .claim()
+                .await
+                .map(|()| local.and_then(|mut local| local.remove(&self.claimant.id())))
+        };
+        let own = match timeout(DRAIN_CALL_MAX, drain).await {
+            Ok(Ok(own)) => own,
+            Ok(Err(e)) => {
+                output.note(format_args!("cannot drain {}: {e}", self.claimant.id()));
+                None
             }
-        }
+            Err(_) => {
+                output.note(format_args!("cannot drain {}: the agent does not answer", self.claimant.id()));
+                None
+            }
+        };
+        Box::pin(async move {
+            match (self.drain, own) {
+                (Some(time), _) => tokio::time::sleep(time).await,
+                (None, Some(own)) => {
+                    timeout(DEFAULT_DRAIN_MAX, substitutes::until_none_remains(&self.client, &own))
+                        .await
+                        .ok();
+                }
+                (None, None) => {}
+            }
+        })
     }
 
     /// `reason` is for the agent's history.

@@ -82,6 +82,16 @@ impl CommandPort {
         })
     }
 
+    /// Explains that this command runs in a container whose host refuses the port at the node's address. That proves nothing, because a
+    /// port that only the firewall forwards refuses the host's own containers too.
+    pub(super) async fn refusal_by_host(&self, port: u16) -> Option<io::Error> {
+        let node = crate::cli::status::agent_self(&self.client).await.ok()?.member;
+        if os::has_udp_socket(node.port) || is_this_host(&node.addr).await {
+            return None;
+        }
+        connect(&node.addr, port).await.err().filter(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+    }
+
     /// Succeeds if callers can connect, as far as this host can tell. An empty address means the node's.
     pub(super) async fn accepts(&self, address: &str, port: u16) -> io::Result<()> {
         let host = host_of(&self.client, address).await?;

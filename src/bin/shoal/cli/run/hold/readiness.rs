@@ -80,17 +80,31 @@ impl Readiness {
                 claimant.id()
             ));
         }
-        if let Some(standing) = self.report_own_listener(claimant).await
-            && self.has_checks
-            && let Some(error) = self.refusal_despite_listener(&standing).await
+        if let Some(standing) = self.report_own_listener(claimant).await {
+            self.note_refusal(claimant, &standing, note).await;
+        }
+        std::future::pending().await
+    }
+
+    /// Says so if the command listens, but callers would be refused.
+    async fn note_refusal(&self, claimant: &Claimant, standing: &ClaimStanding, note: impl Fn(String)) {
+        if self.has_checks
+            && let Some(error) = self.refusal_despite_listener(standing).await
         {
             note(format!(
                 "{} listens on its port, but not at the address that callers get ({error}); have it listen on that \
                  address, or pass --address",
                 claimant.id()
             ));
+        } else if standing.address.is_empty()
+            && let Some(error) = self.port.refusal_by_host(standing.port).await
+        {
+            note(format!(
+                "{} listens in its container, but callers get the host's address ({error}); publish the port, or pass an --address \
+                 that other hosts can reach",
+                claimant.id()
+            ));
         }
-        std::future::pending().await
     }
 
     /// Waits for the command's listener, and tells the agent. A command with checks is ready long before it has one, and its

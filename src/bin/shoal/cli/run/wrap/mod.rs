@@ -23,6 +23,7 @@ use crate::cli::run::Heartbeat;
 use crate::cli::run::hold::{CommandEnd, Hold};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
+use futures_util::future::LocalBoxFuture;
 use job::ChildJob;
 use nix::sys::signal::Signal;
 use shoal::client::Client;
@@ -31,25 +32,24 @@ use shoal::host::os;
 use signals::CommandSignal;
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::process::ExitStatus;
 use steps::Reaper;
 use tokio::sync::mpsc;
-use tokio::time::Sleep;
 
 /// How far a request to stop has come.
-enum StopPhase {
+enum StopPhase<'a> {
     NotAsked,
-    /// The instance is out of lookups, and the command gets `signal` when the drain time is over.
+    /// The instance is out of lookups, and the command gets `signal` when the drain is over.
     Draining {
         signal: Signal,
-        over: Pin<Box<Sleep>>,
+        over: LocalBoxFuture<'a, ()>,
     },
     /// The command has been told to stop.
     Stopping,
 }
 
-impl StopPhase {
+impl StopPhase<'_> {
     /// Returns the signal that began a drain, at its end. It is cancel-safe.
     async fn drained(&mut self) -> Signal {
         let Self::Draining { signal, over } = self else { return std::future::pending().await };
@@ -106,8 +106,7 @@ pub(in crate::cli) async fn run_command(
                         CommandSignal::Named(signal) if asks_to_stop(signal, args.stop_signal) => match phase {
                             StopPhase::NotAsked => {
                                 reaper = Reaper::start(job.id());
-                                held.begin_drain(output).await;
-                                phase = StopPhase::Draining { signal, over: Box::pin(tokio::time::sleep(held.drain)) };
+                                phase = StopPhase::Draining { signal, over: held.begin_drain(signal, output).await };
                             }
                             StopPhase::Draining { .. } | StopPhase::Stopping => stop_command(&mut job, signal, None, &signals),
                         },

@@ -1,0 +1,82 @@
+//! Waits for as long as another instance takes the traffic of one that is draining.
+//!
+//! A drain helps callers that still have the old address, and only if they have somewhere else to go. Without a *substitute*, waiting
+//! would only lengthen the outage, or let a primary serve while lookups return its standby.
+
+use shoal::client::{Client, Error, Health, Query, RankedInstance, ServiceInstance};
+use shoal_protocol::model::{ALL_INSTANCES_KEY, PRIORITY_KEY, SINGLE_WRITER_KEY};
+use shoal_types::InstanceCause;
+use std::time::Duration;
+
+const WAIT: Duration = Duration::from_secs(5);
+/// Changes within this time share one request.
+const COALESCE: Duration = Duration::from_millis(20);
+
+/// Returns once nothing takes the place of `own`, which is the instance as it was before the drain.
+pub(super) async fn until_none_remains(client: &Client, own: &ServiceInstance) -> Result<(), Error> {
+    let has_option = |key: &str| own.meta.get(key).is_some_and(|value| value == "true");
+    // Callers of such a service want this very instance.
+    if own.port == 0 || has_option(SINGLE_WRITER_KEY) || has_option(ALL_INSTANCES_KEY) {
+        return Ok(());
+    }
+    let node = client.status().await?.node.unwrap_or_default();
+    let mut known = 0;
+    loop {
+        let (found, index) =
+            client.ranked_for_calls((known, WAIT), &own.name, &Query::default(), None).await?;
+        if !found.iter().any(|other| is_substitute(other, own, &node)) {
+            return Ok(());
+        }
+        known = index;
+        tokio::time::sleep(COALESCE).await;
+    }
+}
+
+/// `other` can be the same instance, if it shows another holder by now.
+fn is_substitute(other: &RankedInstance, own: &ServiceInstance, node: &str) -> bool {
+    let priority = |service: &ServiceInstance| {
+        service.meta.get(PRIORITY_KEY).and_then(|number| number.parse::<u64>().ok()).unwrap_or(0)
+    };
+    let service = &other.instance.service;
+    let has_tag = |tag: &String| service.tags.iter().any(|other| other.eq_ignore_ascii_case(tag));
+    let is_ready = other.weight.is_some()
+        && other.instance.health() < Health::Critical
+        && !other.instance.is_last_resort()
+        && other.cause != Some(InstanceCause::Silent);
+    // Tags can name a shard or a role. On the same host, they more likely name the next version.
+    let has_same_role = own.tags.iter().all(has_tag) || other.instance.node.name == node;
+    is_ready && has_same_role && !other.single_writer && priority(service) == priority(own)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    #[test]
+    fn only_a_ready_instance_of_the_same_priority_and_role_is_a_substitute() {
+        let own: ServiceInstance = serde_json::from_value(json!({"Port": 1, "Tags": ["shard-1"]})).unwrap();
+        let check = |status: &str| json!([{"CheckID": "c", "Status": status}]);
+        for (field, value, expected) in [
+            ("/Weight", json!(0), true),
+            ("/Checks", check("warning"), true),
+            ("/Service/Tags", json!(["v2", "SHARD-1"]), true),
+            ("/Service/Meta", json!({PRIORITY_KEY: "0"}), true),
+            ("/Weight", Value::Null, false),
+            ("/Checks", check("critical"), false),
+            ("/Cause", json!("silent"), false),
+            ("/SingleWriter", json!(true), false),
+            ("/Service/Meta", json!({PRIORITY_KEY: "1"}), false),
+            ("/Service/Tags", json!(["shard-2"]), false),
+        ] {
+            let mut entry = json!({
+                "Node": {"Node": "b"}, "Service": {"Tags": ["shard-1"], "Meta": {}}, "Checks": [],
+                "Weight": 1, "Cause": null, "SingleWriter": false,
+            });
+            *entry.pointer_mut(field).unwrap() = value;
+            let other = serde_json::from_value(entry).unwrap();
+            assert_eq!(is_substitute(&other, &own, "a"), expected, "{other:?}");
+            assert_eq!(is_substitute(&other, &own, "b"), expected || field == "/Service/Tags", "{other:?}");
+        }
+    }
+}
