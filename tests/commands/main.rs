@@ -26,5 +26,7 @@ mod pods;
 mod proxy;
 #[cfg(target_os = "linux")]
 mod sandbox;
+#[cfg(target_os = "linux")]
+mod sandbox_file;
 mod simulate;
 mod transparency;

@@ -258,15 +258,17 @@ async fn requests_that_need_isolation_name_the_flag() {
 }
 
 #[tokio::test]
-async fn wait_for_a_service_to_go_succeeds_only_without_instances() {
+async fn wait_for_a_service_to_go_succeeds_only_once_it_has_come_and_gone() {
     let sandbox = start("1").await;
     let host = &sandbox.hosts()[0];
     host.client().register(Service::new("web")).await.unwrap();
+    host.client().register(Service::new("db")).await.unwrap();
+    host.client().deregister("db").await.unwrap();
 
-    let statuses =
-        ["web", "db"].map(|name| subcommand(host, &format!("wait n1 {name} --gone --timeout 0s")).status);
+    let statuses = ["web", "db", "wbe"]
+        .map(|name| subcommand(host, &format!("wait n1 {name} --gone --timeout 0s")).status);
 
-    assert_eq!(statuses.map(|status| status.success()), [false, true]);
+    assert_eq!(statuses.map(|status| status.success()), [false, true, false]);
 }
 
 #[tokio::test]

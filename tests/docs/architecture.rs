@@ -132,7 +132,7 @@ const ONLY_IN: &[(&str, &[&str])] = &[
             "wire/seal.rs",
         ],
     ),
-    ("shoal_client", &["client/", "sandbox/mod.rs", "sandbox/explore/site.rs"]),
+    ("shoal_client", &["client/", "sandbox/directory.rs", "sandbox/system/probe.rs"]),
     ("subtle", &["serve/api/access/", "sandbox/control.rs"]),
 ];
 

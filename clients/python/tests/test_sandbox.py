@@ -98,8 +98,8 @@ def test_wrapper_passes_on_signals_and_statuses(host: Host) -> None:
 
 
 def test_mistakes_are_explained(shoal_sandbox_factory: Callable[..., Sandbox]) -> None:
-    with pytest.raises(SandboxError, match="expected 1 to 16 hosts"):
-        shoal_sandbox_factory(17)
+    with pytest.raises(SandboxError, match="expected 1 to 64 hosts"):
+        shoal_sandbox_factory(65)
     [host] = shoal_sandbox_factory(["db"]).hosts
     serve(host, bind="127.0.0.1")
     host.run("false").wait()

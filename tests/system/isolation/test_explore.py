@@ -97,15 +97,25 @@ def verdicts(user, *flags):
 def test_client_without_a_timeout_is_down_after_a_power_cut_and_recovers_with_one(user):
     write_file(user, "python -S sticky.py")
 
-    done = explore(user, "--only", "power-off a")
+    done = explore(user, "--only", "power-off a", "--busiest")
 
     assert done.returncode == 1, done.stderr
     assert re.search(r"power-off (.) +(down|stuck) .*\n(.*\n)+.*web.*: payment is on . \(\1: silent\)", done.stdout)
-    assert re.search(r"shoal sandbox explore sandbox.toml --only 'power-off [ab]'\n$", done.stdout)
+    assert re.search(r"shoal sandbox explore sandbox.toml --only 'power-off [ab]' --busiest\n$", done.stdout)
+    assert re.search(r"^1 of 1 faults tried: power-off [ab] (down|stuck)$", done.stderr, re.MULTILINE)
     assert (user.home / "sandbox-failures/web-1.log").exists()
 
     write_file(user, "python -S sticky.py 0.7")
-    assert verdicts(user, "--only", "power-off a") == {"power-off": "recovers"}
+    assert verdicts(user, "--only", "power-off a", "--busiest") == {"power-off": "recovers"}
+
+
+def test_probe_of_a_service_moves_away_from_the_named_host(user):
+    write_file(user, "true", "'http://payment.service.consul/'")
+
+    done = explore(user, "--only", "power-off b", "--profile=local")
+
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert re.search(r"^power-off b +(survives|recovers)", done.stdout, re.MULTILINE)
 
 
 def test_failover_of_the_readme_recovers(user):
@@ -140,6 +150,7 @@ def test_faults_reach_the_users_own_programs_and_a_lost_replica_is_reported(user
             "exited with status 3\n\nweb-1.log:\n  no such table",
         ),
         ("python -S replica.py", "{ url = 'http://web:81/' }", "the connection was refused"),
+        ("python -S -m http.server -b 127.0.0.1 80", "'http://web/'", "must bind 0.0.0.0, not 127.0.0.1"),
         ("true", "{ url = 'http://example.com/' }", "expected one of web,a,b"),
         ("true", "{ on = 'web', run = 'echo sold out; exit 4' }", "exit status 4: sold out"),
     ],

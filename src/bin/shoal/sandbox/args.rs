@@ -6,7 +6,7 @@ use std::time::Duration;
 
 pub(super) const DIRECTORY_VARIABLE: &str = "SANDBOX_DIRECTORY";
 pub(super) const PROFILES: [&str; 4] = ["local", "fast", "lan", "wan"];
-const HOSTS_MAX: usize = 16;
+const HOSTS_MAX: usize = 64;
 /// A name is part of a socket's path.
 const NAME_BYTES_MAX: usize = 24;
 
@@ -16,7 +16,7 @@ const NAME_BYTES_MAX: usize = 24;
     after_help = "Runs real agents on this machine, without root. At a terminal, it prints its hosts and\n\
     a dashboard's address, and otherwise one line of JSON. It ends, with all of its applications, on\n\
     Ctrl-C, when its parent exits, or when a pipe on its standard input closes. See docs/testing.md.\n\n\
-    Examples:\n  shoal sandbox --hosts web,main,spare\n  \
+    Examples:\n  shoal sandbox sandbox.toml\n  shoal sandbox --hosts web,main,spare\n  \
     shoal sandbox exec main -- ./payment\n  shoal sandbox power-off main\n  \
     shoal sandbox --isolate -- ./failover-test.sh\n  shoal sandbox explore sandbox.toml"
 )]
@@ -24,7 +24,27 @@ pub(crate) struct SandboxArgs {
     #[command(subcommand)]
     pub(super) command: Option<SandboxCommand>,
 
-    /// Number of hosts, up to 16, or their names with optional zones, such as web:a,db:b
+    /// TOML file with the hosts and their commands; the sandbox starts them, and waits until the services are healthy
+    #[arg(conflicts_with_all = ["hosts", "isolate", "config_dir"])]
+    pub(super) file: Option<PathBuf>,
+
+    /// What follows a mistyped subcommand
+    #[arg(hide = true)]
+    pub(super) surplus: Vec<String>,
+
+    /// Run the file's hosts in this machine's network, where they reach the internet and need no namespaces
+    #[arg(long, requires = "file")]
+    pub(super) no_isolate: bool,
+
+    /// How long the file's commands may take to start
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration, requires = "file")]
+    pub(super) start_timeout: Duration,
+
+    /// What to print when ready; with json, a file's fixed ports give way to free ones [default: text with a file or at a terminal]
+    #[arg(long, value_name = "FORMAT", value_parser = ["text", "json"])]
+    pub(super) format: Option<String>,
+
+    /// Number of hosts, up to 64, or their names with optional zones, such as web:a,db:b
     #[arg(long, value_name = "HOSTS", default_value = "3", value_parser = hosts)]
     pub(super) hosts: Box<[HostSpec]>,
 
@@ -48,7 +68,7 @@ pub(crate) struct SandboxArgs {
     #[arg(long, value_name = "LEVEL", value_parser = ["off", "error", "warn", "info", "debug"])]
     pub(super) log_level: Option<String>,
 
-    /// For subcommands, the sandbox's directory [default: that of your only running sandbox]
+    /// For subcommands, the sandbox's directory [default: that of the current directory's file, or of your only running sandbox]
     #[arg(long, value_name = "DIR", env = DIRECTORY_VARIABLE, hide_env_values = true, global = true)]
     pub(super) sandbox: Option<PathBuf>,
 
@@ -58,6 +78,41 @@ pub(crate) struct SandboxArgs {
 }
 
 impl SandboxArgs {
+    /// Whether a file is started by a test, and not for development.
+    pub(super) fn is_for_test(&self) -> bool {
+        !self.script.is_empty() || self.format.as_deref() == Some("json")
+    }
+
+    /// The flags for the sandbox that runs a file's hosts.
+    pub(super) fn flags_for_hosts(&self) -> Vec<String> {
+        let level = if self.is_for_test() && self.script.is_empty() { "info" } else { "error" };
+        let own = [
+            format!("--profile={}", self.profile),
+            format!("--log-level={}", self.log_level.as_deref().unwrap_or(level)),
+        ];
+        self.env.iter().map(|(name, value)| format!("--env={name}={value}")).chain(own).collect()
+    }
+
+    /// Fails unless `file` is meant as a file. The parser also puts a mistyped subcommand there.
+    pub(super) fn check_file(&self, file: &std::path::Path) -> anyhow::Result<()> {
+        let command =
+            <SandboxCommand as clap::Subcommand>::augment_subcommands(clap::Command::new("sandbox"));
+        let names =
+            command.get_subcommands().filter(|known| !known.is_hide_set()).map(clap::Command::get_name);
+        let word = file.to_string_lossy();
+        let similar = shoal::serve::suggest::did_you_mean(&word, names);
+        anyhow::ensure!(
+            file.exists() || word.contains(['.', '/']),
+            "{word:?}: expected a file or a subcommand{similar}"
+        );
+        anyhow::ensure!(
+            self.surplus.is_empty(),
+            "{:?}: expected one file, and a script only after --",
+            self.surplus
+        );
+        Ok(())
+    }
+
     /// The directories of `--config-dir` for this host.
     pub(super) fn config_dirs_of(&self, host: &str) -> anyhow::Result<Vec<PathBuf>> {
         let mut directories = Vec::new();
@@ -95,8 +150,16 @@ pub(super) enum SandboxCommand {
     },
     /// Kill a host's agent and applications without warning
     PowerOff(HostArgument),
-    /// Boot a host, which starts only its agent
+    /// Boot a host, which starts its agent, and its commands from the sandbox's file
     PowerOn(HostArgument),
+    /// Stop a host's commands from the sandbox's file, and start them again
+    Restart(HostArgument),
+    /// Send the file's probe ten times a second; stop prints the result, and exits with status 1 if a probe has failed
+    Load {
+        /// What to do with the load
+        #[arg(value_parser = ["start", "stop"])]
+        action: String,
+    },
     /// Suspend a host's agent and applications
     Freeze(HostArgument),
     /// Suspend a host's agent and applications, while its kernel still accepts connections
@@ -167,7 +230,7 @@ pub(super) enum SandboxCommand {
         /// Wait for exactly these hosts [default: any]
         #[arg(long, value_name = "HOSTS", value_delimiter = ',', num_args = 0..=1)]
         on: Option<Vec<String>>,
-        /// Wait until the lookup returns nothing
+        /// Wait until the lookup returns nothing, for a service that this sandbox has had
         #[arg(long, conflicts_with = "on")]
         gone: bool,
         /// Fail after this long
@@ -192,6 +255,10 @@ pub(super) struct HostSpec {
 
 pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
     shoal_protocol::model::parse_duration(text).ok_or("expected a duration such as 10s")
+}
+
+pub(super) fn positive_duration(text: &str) -> Result<Duration, &'static str> {
+    duration(text).ok().filter(|time| !time.is_zero()).ok_or("expected a duration above 0, such as 4s")
 }
 
 /// The percent sign is required, because 0.3 could mean 30% or 0.3%.

@@ -17,6 +17,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 use subtle::ConstantTimeEq as _;
+use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 
 const DELAY_S_MAX: f64 = 60.0;
@@ -28,8 +29,13 @@ pub(super) struct SandboxState {
     /// Faults take turns.
     pub(super) cluster: Arc<Mutex<SandboxCluster>>,
     pub(super) timeline: SandboxTimeline,
+}
+
+pub(super) struct ControlListener {
+    listener: TcpListener,
+    pub(super) port: u16,
     /// Begins each path, because every user of the machine can reach the port.
-    pub(super) secret: String,
+    secret: String,
 }
 
 #[derive(Deserialize)]
@@ -61,42 +67,70 @@ struct LoseRequest {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ForwardRequest {
-    to: String,
-    port: NonZeroU16,
+pub(super) struct ForwardRequest {
+    pub(super) to: String,
+    pub(super) port: NonZeroU16,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ExposeRequest {
+struct PortRequest {
     port: NonZeroU16,
 }
 
-pub(super) fn router(sandbox: Arc<SandboxState>) -> Router {
-    // In a task, so that a client that disconnects leaves no fault half applied.
-    Router::new().fallback(move |method: Method, uri: Uri, body: Bytes| async move {
-        let response = tokio::spawn(respond(sandbox, method, uri, body)).await;
-        response.unwrap_or_else(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
-    })
+impl ControlListener {
+    pub(super) async fn bind() -> std::io::Result<Self> {
+        let listener = TcpListener::bind(isolation::loopback(0)).await?;
+        Ok(Self {
+            port: listener.local_addr()?.port(),
+            listener,
+            secret: format!("{:032x}", rand::random::<u128>()),
+        })
+    }
+
+    pub(super) fn url(&self) -> String {
+        format!("http://{}/{}", isolation::loopback(self.port), self.secret)
+    }
+
+    /// `carry_out` gets the parts of a request's path after the secret, and its body.
+    pub(super) fn serve<F: Future<Output = anyhow::Result<String>> + Send + 'static>(
+        self,
+        carry_out: impl Fn(Vec<String>, Bytes) -> F + Clone + Send + Sync + 'static,
+    ) {
+        let Self { listener, secret, .. } = self;
+        let router = Router::new().fallback(move |method: Method, uri: Uri, body: Bytes| async move {
+            let mut parts = uri.path().split('/').filter(|part| !part.is_empty());
+            if !bool::from(parts.next().unwrap_or_default().as_bytes().ct_eq(secret.as_bytes())) {
+                return (
+                    StatusCode::FORBIDDEN,
+                    "expected the control URL that the sandbox has printed\n".to_owned(),
+                );
+            }
+            let path: Vec<String> = parts.map(str::to_owned).collect();
+            if method != Method::POST && path != ["report"] {
+                return (StatusCode::METHOD_NOT_ALLOWED, format!("method {method}: expected POST\n"));
+            }
+            // In a task, so that a client that disconnects leaves no fault half applied.
+            match tokio::spawn(carry_out(path, body)).await {
+                Ok(Ok(text)) => (StatusCode::OK, text),
+                Ok(Err(error)) if is_timeout(&error) => (StatusCode::CONFLICT, format!("{error}\n")),
+                Ok(Err(error)) => {
+                    (StatusCode::BAD_REQUEST, format!("{}\n", cut(&format!("{error:#}"), ERROR_CHARS_MAX)))
+                }
+                Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+            }
+        });
+        tokio::spawn(axum::serve(listener, router).into_future());
+    }
 }
 
-async fn respond(sandbox: Arc<SandboxState>, method: Method, uri: Uri, body: Bytes) -> (StatusCode, String) {
-    let mut parts = uri.path().split('/').filter(|part| !part.is_empty());
-    if !bool::from(parts.next().unwrap_or_default().as_bytes().ct_eq(sandbox.secret.as_bytes())) {
-        return (StatusCode::FORBIDDEN, "expected the control URL that the sandbox has printed\n".to_owned());
-    }
-    let path: Vec<&str> = parts.collect();
-    if method != Method::POST && path != ["report"] {
-        return (StatusCode::METHOD_NOT_ALLOWED, format!("method {method}: expected POST\n"));
-    }
-    match carry_out(&sandbox, &path, &body).await {
-        Ok(text) => (StatusCode::OK, text),
-        Err(error) if error.is::<WaitTimeout>() => (StatusCode::CONFLICT, format!("{error}\n")),
-        Err(error) => (StatusCode::BAD_REQUEST, format!("{}\n", cut(&format!("{error:#}"), ERROR_CHARS_MAX))),
-    }
+/// Whether a wait has timed out, here or in the sandbox to which the request was passed on.
+fn is_timeout(error: &anyhow::Error) -> bool {
+    error.is::<WaitTimeout>()
+        || matches!(error.downcast_ref(), Some(shoal::client::Error::Api { status: 409, .. }))
 }
 
-async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow::Result<String> {
+pub(super) async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow::Result<String> {
     let description = &sandbox.description;
     let record = async |fault: &str| sandbox.cluster.lock().await.record_fault(fault).await;
     match *path {
@@ -132,11 +166,27 @@ async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow
         ["hosts", name, "forward"] => {
             let number = description.number_of(name)?;
             let ForwardRequest { to, port } = parse(body, r#"{"to": "n2", "port": 80}"#)?;
-            let by_address = description.hosts.iter().find(|host| host.ip.to_string() == to);
-            let target = (by_address.map_or_else(|| description.host(&to), Ok)?.ip, port.get()).into();
+            let target = (description.host_at(&to)?.ip, port.get()).into();
             let mut cluster = sandbox.cluster.lock().await;
             let network = cluster.isolated.as_mut().with_context(|| needs_isolation("forward"))?;
             return Ok(format!("{}\n", network.forward(number, target)?));
+        }
+        ["hosts", name, "power"] => {
+            return Ok(serde_json::to_string(
+                &sandbox.cluster.lock().await.hosts[description.number_of(name)?].power,
+            )?);
+        }
+        ["hosts", name, "port"] => {
+            let (number, PortRequest { port }) =
+                (description.number_of(name)?, parse(body, r#"{"port": 80}"#)?);
+            let stack = sandbox.cluster.lock().await.stack(number);
+            return Ok(lookups::closed_port(&description.hosts[number], stack.as_deref(), port.get())
+                .unwrap_or_default());
+        }
+        ["hosts", _, "restart"] | ["load", _] => {
+            bail!(
+                "this sandbox has no commands or probe: expected `shoal sandbox FILE`, once that has started"
+            )
         }
         ["hosts", name, word] => {
             let (number, fault) =
@@ -178,7 +228,7 @@ async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow
             change_faults(sandbox, NetworkFaults::heal).await;
         }
         ["expose"] => {
-            let ExposeRequest { port } = parse(body, r#"{"port": 5432}"#)?;
+            let PortRequest { port } = parse(body, r#"{"port": 5432}"#)?;
             // Without isolation, the hosts reach all of the machine's ports.
             if let Some(network) = &mut sandbox.cluster.lock().await.isolated {
                 network.expose(port.get())?;
@@ -193,7 +243,7 @@ async fn carry_out(sandbox: &SandboxState, path: &[&str], body: &[u8]) -> anyhow
     Ok(String::new())
 }
 
-fn parse<T: DeserializeOwned>(body: &[u8], example: &str) -> anyhow::Result<T> {
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8], example: &str) -> anyhow::Result<T> {
     serde_json::from_slice(body).with_context(|| format!("expected a body such as {example}"))
 }
 

@@ -19,7 +19,7 @@ pub(super) const WRAPPER_SOCKET: &str = ".wrappers.sock";
 const PARENT_BYTES_MAX: usize = 40;
 
 /// What a sandbox prints when it is ready. `docs/reference/sandbox.md` describes the fields.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct SandboxDescription {
     pub(super) format: u32,
     pub(super) control: String,
@@ -27,9 +27,21 @@ pub(super) struct SandboxDescription {
     #[serde(default)]
     pub(super) isolated: bool,
     pub(super) hosts: Vec<HostDescription>,
+    #[serde(default)]
+    pub(super) forwards: Vec<ForwardDescription>,
+    /// The directory of its file, unless a test has started it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) project: Option<PathBuf>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct ForwardDescription {
+    pub(super) host: String,
+    pub(super) port: u16,
+    pub(super) address: SocketAddr,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct HostDescription {
     pub(super) name: String,
     pub(super) ip: Ipv4Addr,
@@ -51,8 +63,27 @@ impl SandboxDescription {
         Ok(&self.hosts[self.number_of(name)?])
     }
 
+    /// The host with this name or address.
+    pub(super) fn host_at(&self, place: &str) -> anyhow::Result<&HostDescription> {
+        self.hosts.iter().find(|host| host.ip.to_string() == place).map_or_else(|| self.host(place), Ok)
+    }
+
+    /// Sends a request to its control API.
+    pub(super) async fn ask(&self, path: &str, body: &serde_json::Value) -> anyhow::Result<String> {
+        Ok(shoal_client::sandbox::control(&self.control, path, body).await?)
+    }
+
+    /// Replaces the file in one step, because wrappers may be reading it.
     pub(super) fn save(&self) -> anyhow::Result<()> {
-        Ok(fs::write(self.directory.join(DESCRIPTION), serde_json::to_vec(self)?)?)
+        let draft = self.directory.join(".description");
+        fs::write(&draft, serde_json::to_vec(self)?)?;
+        Ok(fs::rename(draft, self.directory.join(DESCRIPTION))?)
+    }
+
+    fn load(directory: &Path) -> anyhow::Result<Self> {
+        Ok(serde_json::from_slice(
+            &fs::read(directory.join(DESCRIPTION)).context("the sandbox is not ready yet")?,
+        )?)
     }
 }
 
@@ -123,18 +154,27 @@ pub(super) fn is_running(path: &Path) -> bool {
     File::open(path).is_ok_and(|directory| directory.try_lock_shared().is_err())
 }
 
-/// Describes the sandbox in the `named` directory, or else this user's only one.
+/// Describes the sandbox in the `named` directory, or else that of the project around the current directory, or this user's only one.
 pub(super) fn find(named: Option<PathBuf>) -> anyhow::Result<SandboxDescription> {
     let running: Vec<PathBuf> = match named {
         Some(path) if is_running(&path) => vec![path],
         Some(path) => bail!("--sandbox {}: expected the directory of a running sandbox", path.display()),
-        None => own_directories().filter(|path| is_running(path)).collect(),
+        None => nearest(own_directories().filter(|path| is_running(path)).collect()),
     };
     match &running[..] {
         [] => bail!("no sandbox is running: start one with `shoal sandbox`"),
-        [path] => Ok(serde_json::from_slice(
-            &fs::read(path.join(DESCRIPTION)).context("the sandbox is not ready yet")?,
-        )?),
+        [path] => SandboxDescription::load(path),
         _ => bail!("several sandboxes are running: expected --sandbox with one of {running:?}"),
     }
+}
+
+/// Those sandboxes whose project is the closest one around the current directory, or all if there is none.
+fn nearest(mut running: Vec<PathBuf>) -> Vec<PathBuf> {
+    let here = std::env::current_dir().unwrap_or_default();
+    let project_of = |path: &PathBuf| {
+        SandboxDescription::load(path).ok()?.project.filter(|project| here.starts_with(project))
+    };
+    let closest = running.iter().filter_map(project_of).max();
+    running.retain(|path| project_of(path) == closest);
+    running
 }

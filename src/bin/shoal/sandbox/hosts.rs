@@ -55,7 +55,7 @@ pub(super) struct SandboxHost {
     agent: Option<GuestAgent>,
     /// Records the agent's lookups.
     follower: JoinSet<()>,
-    power: PowerState,
+    pub(super) power: PowerState,
     /// Other hosts may still return the instances of an earlier boot.
     pub(super) has_rebooted: bool,
     /// The environment of its applications and script checks.

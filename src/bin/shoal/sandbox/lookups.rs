@@ -9,8 +9,9 @@ use crate::console::table::on_one_line;
 use anyhow::{Context as _, bail};
 use serde::Deserialize;
 use shoal::client::{Client, Endpoint, Error, LookupPurpose, Query};
+use shoal::serve::suggest::did_you_mean;
 use shoal_protocol::model::CatalogState;
-use shoal_types::api::{RoutingRow, StatusReport};
+use shoal_types::api::{HistoryEntry, RoutingRow, StatusReport};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -71,8 +72,14 @@ pub(super) async fn wait(
         let last = match timeout_at(deadline.max(Instant::now() + CALL_MAX), client.resolve(&service)).await {
             Ok(Ok(found)) => {
                 let hosts: BTreeSet<String> = found.iter().map(|endpoint| endpoint.node.clone()).collect();
+                // The name can be that of a query.
+                sandbox.timeline.note_services(found.first().map(|_| service.clone()));
                 if !on.as_ref().map_or(!hosts.is_empty(), |wanted| *wanted == hosts) {
                     format!("finds {service} on {}", listed(&hosts))
+                } else if hosts.is_empty() && !has_had(sandbox, &service).await {
+                    let similar =
+                        did_you_mean(&service, sandbox.timeline.services().iter().map(String::as_str));
+                    format!("finds no {service}, but this sandbox has never had that service{similar}")
                 } else if let Some(node) = rebooted_without(sandbox, &service, &found).await {
                     format!("finds {service} on {node} only from before that host's reboot")
                 } else {
@@ -96,6 +103,26 @@ pub(super) async fn wait(
         report.trim_end()
     ))
     .into())
+}
+
+/// Whether a lookup of this name could ever have returned an instance. The timeline misses one that lasted only a moment.
+async fn has_had(sandbox: &SandboxState, name: &str) -> bool {
+    if sandbox.timeline.services().iter().any(|service| service.eq_ignore_ascii_case(name)) {
+        return true;
+    }
+    let path = format!(
+        "/v1/shoal/history?service={}",
+        String::from_iter(url::form_urlencoded::byte_serialize(name.as_bytes()))
+    );
+    for host in &sandbox.description.hosts {
+        let history = async { client(host)?.get_with_index::<Vec<HistoryEntry>>(&path).await };
+        if let Ok(Ok((entries, _))) = timeout(CALL_MAX, history).await
+            && entries.iter().any(|entry| entry.service.is_some())
+        {
+            return true;
+        }
+    }
+    false
 }
 
 /// The host of one of these instances, if it has rebooted and its own agent does not consider the instance usable.
@@ -200,17 +227,19 @@ async fn describe_lookups(
                 "lookups {verb} {service} on {node}{zone} at {address}:{port} ({status}{why})"
             ))
         ));
-        // Binding tells whether the port is in use, without sending anything to the application.
-        let bind = || std::net::TcpListener::bind((host.ip, *port));
-        if *node == host.name
-            && *address == host.ip.to_string()
-            && *port != 0
-            && stack.map_or_else(bind, |stack| stack.open_socket(bind)).is_ok()
-        {
-            let address = if stack.is_some() { "0.0.0.0" } else { "$SANDBOX_IP" };
-            lines.push(format!("    nothing listens there: a server must bind {address}, not 127.0.0.1"));
+        if *node == host.name && *address == host.ip.to_string() && *port != 0 {
+            lines.extend(closed_port(host, stack, *port).map(|hint| format!("    {hint}")));
         }
     }
     lines.extend(lines.is_empty().then(|| "  lookups find no service".to_owned()));
     Ok(lines)
+}
+
+/// A hint, if nothing listens at this port of the host's address.
+pub(super) fn closed_port(host: &HostDescription, stack: Option<&NetworkStack>, port: u16) -> Option<String> {
+    // Binding tells whether the port is in use, without sending anything to the application.
+    let bind = || std::net::TcpListener::bind((host.ip, port));
+    stack.map_or_else(bind, |stack| stack.open_socket(bind)).ok()?;
+    let address = if stack.is_some() { "0.0.0.0" } else { "$SANDBOX_IP" };
+    Some(format!("nothing listens there: a server must bind {address}, not 127.0.0.1"))
 }

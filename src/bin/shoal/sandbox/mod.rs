@@ -25,6 +25,7 @@ mod processes;
 mod proxies;
 mod script;
 mod server;
+mod system;
 mod timeline;
 mod wrapper;
 
@@ -52,9 +53,15 @@ pub(crate) fn run(args: SandboxArgs, out: &mut dyn Write, err: &mut dyn Write) -
     })
 }
 
-async fn dispatch(args: SandboxArgs, out: &mut dyn Write, err: &mut dyn Write) -> anyhow::Result<ExitCode> {
-    let Some(command) = args.command else {
-        return server::serve(args, out, err).await;
+async fn dispatch(
+    mut args: SandboxArgs,
+    out: &mut dyn Write,
+    err: &mut dyn Write,
+) -> anyhow::Result<ExitCode> {
+    let Some(command) = args.command.take() else {
+        let Some(file) = &args.file else { return server::serve(args, out, err).await };
+        args.check_file(file)?;
+        return system::serve(&args, file, out).await;
     };
     if let (SandboxCommand::Launch { words }, Some(directory)) = (&command, &args.sandbox) {
         return script::launch(directory, words).await;
@@ -74,6 +81,8 @@ async fn dispatch(args: SandboxArgs, out: &mut dyn Write, err: &mut dyn Write) -
         SandboxCommand::Launch { .. } => anyhow::bail!("launch: expected --sandbox"),
         SandboxCommand::PowerOff(on) => of_host(&on.host, "power-off", json!({}))?,
         SandboxCommand::PowerOn(on) => of_host(&on.host, "power-on", json!({}))?,
+        SandboxCommand::Restart(on) => of_host(&on.host, "restart", json!({}))?,
+        SandboxCommand::Load { action } => (format!("load/{action}"), json!({})),
         SandboxCommand::Freeze(on) => of_host(&on.host, "freeze", json!({}))?,
         SandboxCommand::Hang(on) => of_host(&on.host, "hang", json!({}))?,
         SandboxCommand::Resume(on) => of_host(&on.host, "resume", json!({}))?,
@@ -103,6 +112,9 @@ async fn dispatch(args: SandboxArgs, out: &mut dyn Write, err: &mut dyn Write) -
         SandboxCommand::Heal => ("heal".to_owned(), json!({})),
         SandboxCommand::Report => ("report".to_owned(), json!({})),
     };
-    write!(out, "{}", shoal_client::sandbox::control(&sandbox.control, &path, &body).await?)?;
-    Ok(ExitCode::SUCCESS)
+    let response = sandbox.ask(&path, &body).await?;
+    write!(out, "{response}")?;
+    let has_failed =
+        path == "load/stop" && serde_json::from_str::<serde_json::Value>(&response)?["failures"] != json!([]);
+    Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

@@ -4,7 +4,7 @@
 //! first, as `shoal sandbox launch`, which waits until the sandbox is ready and then becomes the script.
 
 use super::args::DIRECTORY_VARIABLE;
-use super::directory::{self, SandboxDirectory};
+use super::directory;
 use super::wrapper::NotStarted;
 use super::{processes, proxies};
 use crate::console::signals::signals_of;
@@ -27,14 +27,19 @@ const NO_HTTP_AGENT: &str = "127.0.0.1:1";
 pub(super) struct SandboxScript(Child);
 
 impl SandboxScript {
-    pub(super) fn prepare(words: &[OsString], directory: &SandboxDirectory) -> anyhow::Result<Self> {
+    pub(super) fn prepare(words: &[OsString], directory: &Path) -> anyhow::Result<Self> {
         // If our parent ignores SIGCHLD, so do we, and the kernel discards the script's exit status.
         signals_of(&[Signal::SIGCHLD])?;
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["sandbox", "launch", "--"]).args(words);
-        command.env(DIRECTORY_VARIABLE, &directory.path).env("SHOAL_SOCKET", directory.path.join(NO_AGENT));
+        command.env(DIRECTORY_VARIABLE, directory).env("SHOAL_SOCKET", directory.join(NO_AGENT));
         command.env("CONSUL_HTTP_ADDR", NO_HTTP_AGENT);
         Ok(Self(command.spawn().context(NotStarted(words[0].clone()))?))
+    }
+
+    /// Status 127 means that a command could not start, which the report would not explain.
+    pub(super) const fn deserves_report(code: u8) -> bool {
+        !matches!(code, 0 | 127)
     }
 
     /// Returns the script's exit status, unless the sandbox has `ended` first.

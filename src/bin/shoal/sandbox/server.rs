@@ -2,7 +2,7 @@
 
 use super::applications::{MessageStream, SandboxApplication, WrapperMessage};
 use super::args::SandboxArgs;
-use super::control::{self, SandboxState};
+use super::control::{self, ControlListener, SandboxState};
 use super::directory::{SandboxDescription, SandboxDirectory, WRAPPER_SOCKET};
 use super::hosts::SandboxCluster;
 use super::isolation::IsolatedNetwork;
@@ -18,7 +18,7 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::UnixListener;
 use tokio::sync::Mutex;
 
 const START_MAX: Duration = Duration::from_secs(60);
@@ -39,7 +39,8 @@ pub(super) async fn serve(
             return Err(error);
         }
     };
-    let is_for_people = io::stdout().is_terminal();
+    let is_for_people =
+        args.format.as_ref().map_or_else(|| io::stdout().is_terminal(), |format| format == "text");
     let level = match (args.log_level.as_deref(), args.script.is_empty()) {
         (Some(level), _) => level,
         // A failed script opens with the timeline, which has what the warnings would say.
@@ -63,8 +64,11 @@ pub(super) async fn serve(
         if let Some(mut script) = script {
             let code = script.wait(ended).await?;
             status = code.into();
-            // Status 127 means that a command could not start, which the report would not explain.
-            return Ok(if matches!(code, 0 | 127) { String::new() } else { lookups::report(&sandbox).await });
+            return Ok(if SandboxScript::deserves_report(code) {
+                lookups::report(&sandbox).await
+            } else {
+                String::new()
+            });
         }
         if is_for_people {
             introduce(&sandbox.description, out)?;
@@ -97,7 +101,7 @@ fn prepare(
 ) -> anyhow::Result<(Option<SandboxScript>, Option<IsolatedNetwork>)> {
     let script = match &args.script[..] {
         [] => None,
-        words => Some(SandboxScript::prepare(words, directory)?),
+        words => Some(SandboxScript::prepare(words, &directory.path)?),
     };
     if !args.isolate {
         return Ok((script, None));
@@ -111,12 +115,10 @@ async fn start(
     directory: &SandboxDirectory,
     cluster: &Arc<Mutex<SandboxCluster>>,
 ) -> anyhow::Result<Arc<SandboxState>> {
-    let (listener, secret) =
-        (TcpListener::bind("127.0.0.1:0").await?, format!("{:032x}", rand::random::<u128>()));
-    let control = format!("http://{}/{secret}", listener.local_addr()?);
+    let listener = ControlListener::bind().await?;
     if let Some(network) = &mut cluster.lock().await.isolated {
         // The subcommands must also work in a shell on a host.
-        network.expose(listener.local_addr()?.port())?;
+        network.expose(listener.port)?;
     }
     let mut hosts = Vec::new();
     for (spec, ip) in args.hosts.iter().zip(directory.addresses()) {
@@ -126,15 +128,21 @@ async fn start(
     let wrappers = UnixListener::bind(directory.path.join(WRAPPER_SOCKET))?;
     let description = SandboxDescription {
         format: 1,
-        control,
+        control: listener.url(),
         directory: directory.path.clone(),
         isolated: args.isolate,
         hosts,
+        forwards: Vec::new(),
+        project: None,
     };
     description.save()?;
     let timeline = cluster.lock().await.timeline.clone();
-    let sandbox = Arc::new(SandboxState { description, cluster: Arc::clone(cluster), timeline, secret });
-    tokio::spawn(axum::serve(listener, control::router(Arc::clone(&sandbox))).into_future());
+    let sandbox = Arc::new(SandboxState { description, cluster: Arc::clone(cluster), timeline });
+    let served = Arc::clone(&sandbox);
+    listener.serve(move |path, body| {
+        let sandbox = Arc::clone(&served);
+        async move { control::carry_out(&sandbox, &Vec::from_iter(path.iter().map(String::as_str)), &body).await }
+    });
     tokio::spawn(accept_wrappers(wrappers, Arc::clone(&sandbox)));
     Ok(sandbox)
 }
@@ -158,7 +166,7 @@ async fn accept_wrappers(mut listener: UnixListener, sandbox: Arc<SandboxState>)
 /// The future yields why the sandbox should end.
 ///
 /// The pipe alone is not enough, because a test's forks inherit it. `PR_SET_PDEATHSIG` would fire when the parent's thread exits.
-fn watch_user(owns_input: bool) -> io::Result<impl Future<Output = &'static str>> {
+pub(super) fn watch_user(owns_input: bool) -> io::Result<impl Future<Output = &'static str>> {
     let (mut signals, parent) = (signals()?, getppid());
     // The real parent may already have exited. It would have had the same session ID, unless this process is the leader.
     let session = getsid(None)?;

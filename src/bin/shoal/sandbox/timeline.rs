@@ -45,6 +45,8 @@ struct TimelineState {
     copy: TimelineCopy,
     /// What each host's lookup of each service returned last.
     lookups: BTreeMap<String, BTreeMap<String, LookupText>>,
+    /// Every service that a host has seen.
+    services: BTreeSet<String>,
 }
 
 /// What a lookup returns, such as `cache is on c2 (c1: silent)`.
@@ -80,6 +82,14 @@ impl SandboxTimeline {
 
     pub(super) fn copy(&self) -> TimelineCopy {
         TimelineCopy { now_s: self.began.elapsed().as_secs_f64(), ..self.state().copy.clone() }
+    }
+
+    pub(super) fn services(&self) -> BTreeSet<String> {
+        self.state().services.clone()
+    }
+
+    pub(super) fn note_services(&self, names: impl IntoIterator<Item = String>) {
+        self.state().services.extend(names);
     }
 
     pub(super) fn record_fault(&self, text: &str) {
@@ -124,6 +134,7 @@ impl SandboxTimeline {
     }
 
     fn compare(&self, host: &str, services: BTreeMap<String, LookupText>) {
+        self.note_services(services.keys().cloned());
         let before = self.state().lookups.insert(host.to_owned(), services.clone()).unwrap_or_default();
         for name in before.keys().filter(|name| !services.contains_key(*name)) {
             self.record(host, &format!("{name} has no instance"));

@@ -21,12 +21,16 @@ pub(in crate::sandbox) struct ExploreArgs {
     #[arg(long, value_name = "FAULT")]
     pub(super) only: Vec<String>,
 
+    /// With --only, hit the busiest of the hosts that are like the named one, as a full run does
+    #[arg(long, requires = "only")]
+    pub(super) busiest: bool,
+
     /// Number of sandboxes that run at once [default: five for each core]
     #[arg(long, value_name = "N")]
     pub(super) jobs: Option<NonZeroUsize>,
 
     /// A probe fails if it takes longer
-    #[arg(long, value_name = "DURATION", default_value = "4s", value_parser = args::duration)]
+    #[arg(long, value_name = "DURATION", default_value = "4s", value_parser = args::positive_duration)]
     pub(super) deadline: Duration,
 
     /// Each fault lasts at least this long
@@ -48,4 +52,10 @@ pub(in crate::sandbox) struct ExploreArgs {
     /// Output format
     #[arg(long, value_name = "FORMAT", default_value = "table", value_parser = ["table", "json"])]
     pub(super) format: String,
+}
+
+impl ExploreArgs {
+    pub(super) const fn aims_at_busiest(&self) -> bool {
+        self.only.is_empty() || self.busiest
+    }
 }

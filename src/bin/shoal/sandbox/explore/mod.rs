@@ -1,23 +1,19 @@
 //! `shoal sandbox explore`: tries each single fault against an application, and says which ones take it down.
 //!
 //! A trial without a fault shows who calls whom, and the [`plan`] follows from that. Each fault then gets a [`trial`] in a fresh
-//! isolated sandbox, because a client that avoids an address outlasts a repair. The sandboxes are child processes, since each
-//! must create its namespaces before its second thread.
+//! isolated sandbox, because a client that avoids an address outlasts a repair.
 
 mod args;
-mod file;
 mod plan;
-mod probe;
 mod report;
-mod site;
 mod trial;
-mod verdict;
 
 pub(super) use args::ExploreArgs;
 
 use crate::console::signals::signals;
-use anyhow::{Context as _, bail};
-use file::ExploredApplication;
+use crate::sandbox::system::file::{PROBE_FORMS, SystemFile};
+use crate::sandbox::system::verdict::TrialVerdict;
+use anyhow::{Context as _, bail, ensure};
 use futures_util::StreamExt as _;
 use plan::PlannedFault;
 use report::{ExploreReport, FaultRow};
@@ -27,7 +23,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 use tokio::sync::RwLock;
 use trial::TrialResult;
-use verdict::TrialVerdict;
 
 /// A trial mostly waits, so several share a core.
 const JOBS_PER_CORE: usize = 5;
@@ -58,10 +53,15 @@ pub(super) async fn run(
 }
 
 async fn explore(args: &ExploreArgs, err: &mut dyn Write) -> anyhow::Result<ExploreReport> {
-    let application =
-        ExploredApplication::read(&args.file).with_context(|| args.file.display().to_string())?;
+    let mut application = SystemFile::read(&args.file)?;
+    application.isolate = true;
+    ensure!(application.probe.is_some(), "{} has no probe: expected {PROBE_FORMS}", args.file.display());
     let is_terminal = std::io::stderr().is_terminal();
-    let mut show_progress = |text: &str| is_terminal && write!(err, "\r\x1b[K{text}").is_ok();
+    let mut show_progress = |text: &str| match (is_terminal, text) {
+        (true, _) => drop(write!(err, "\r\x1b[K{text}")),
+        (false, "") => {}
+        (false, _) => drop(writeln!(err, "{text}")),
+    };
     show_progress("starting the application without a fault");
     let calm = trial::run_calm(&application, args).await;
     show_progress("");
@@ -78,8 +78,9 @@ async fn explore(args: &ExploreArgs, err: &mut dyn Write) -> anyhow::Result<Expl
     show_progress(&format!("0 of {} faults tried", planned.len()));
     while let Some((position, row)) = trials.next().await {
         show_progress("");
-        rows.push((position, row?));
-        show_progress(&format!("{} of {} faults tried", rows.len(), planned.len()));
+        let row = row?;
+        show_progress(&format!("{} of {} faults tried: {}", rows.len() + 1, planned.len(), row.summary()));
+        rows.push((position, row));
     }
     show_progress("");
     rows.sort_by_key(|(position, _)| *position);
@@ -87,7 +88,7 @@ async fn explore(args: &ExploreArgs, err: &mut dyn Write) -> anyhow::Result<Expl
 }
 
 struct Explorer<'a> {
-    application: &'a ExploredApplication,
+    application: &'a SystemFile,
     args: &'a ExploreArgs,
     /// A trial that has to run alone takes this exclusively.
     machine: RwLock<()>,
@@ -120,7 +121,7 @@ impl Explorer<'_> {
             };
             let _alone = self.machine.write().await;
             result = Ok(TrialResult { has_collided: has_failed_to_start, ..run().await.context(
-                "the application has started once, but not again: expected each server to keep its files in $SANDBOX_DISK",
+                "the application has started once, but not again: either this machine is too busy, or a server keeps files outside $SANDBOX_DISK",
             )? });
         }
         if result.as_ref().is_ok_and(|result| result.was_late) {

@@ -1,11 +1,9 @@
 //! Decides which faults to try, and which of several hosts that are alike each one hits.
 
-use super::file::ExploredApplication;
+use crate::sandbox::system::file::SystemFile;
+use crate::sandbox::system::running::Traffic;
 use anyhow::Context as _;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// The frames that each host has sent to servers on each other host.
-pub(super) type Traffic = BTreeMap<(usize, usize), u64>;
+use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FaultKind {
@@ -32,7 +30,7 @@ pub(super) const LOSS_PERCENT: u32 = 20;
 
 impl PlannedFault {
     /// In the words of the sandbox's subcommands.
-    pub(super) fn label(self, application: &ExploredApplication) -> String {
+    pub(super) fn label(self, application: &SystemFile) -> String {
         let target = application.name(self.target);
         match self.kind {
             FaultKind::Stop => format!("stop {target}"),
@@ -48,15 +46,15 @@ impl PlannedFault {
     }
 
     /// A client with one connection picks its server at random, so each trial aims at the busiest of the hosts that are alike.
-    pub(super) fn aimed(self, application: &ExploredApplication, traffic: &Traffic) -> Self {
+    pub(super) fn aimed(self, application: &SystemFile, traffic: &Traffic) -> Self {
         // A worker that only fetches its jobs is nobody's server, so links count in both directions, but served ones first.
         let ends = probed_links(application, traffic).into_iter().flat_map(|(from, to)| {
             let frames = traffic[&(from, to)];
             [((true, frames), (from, to)), ((false, frames), (to, from))]
         });
         let fits = |(other, target): (usize, usize)| {
-            application.kind(target) == self.target
-                && !matches!(self.kind, FaultKind::Cut(caller) if caller != application.kind(other))
+            application.kind(target) == application.kind(self.target)
+                && !matches!(self.kind, FaultKind::Cut(caller) if application.kind(caller) != application.kind(other))
         };
         let busiest = ends.filter(|(_, link)| fits(*link)).max().map(|(_, link)| link);
         match (busiest, self.kind) {
@@ -68,7 +66,7 @@ impl PlannedFault {
 }
 
 /// The links that the probe may depend on: those that connect to its host, in either direction.
-pub(super) fn probed_links(application: &ExploredApplication, traffic: &Traffic) -> BTreeSet<(usize, usize)> {
+pub(super) fn probed_links(application: &SystemFile, traffic: &Traffic) -> BTreeSet<(usize, usize)> {
     let (mut reached, mut links) = (vec![application.probe_host], BTreeSet::new());
     while let Some(host) = reached.pop() {
         let own = traffic.keys().filter(|(from, to)| *from == host || *to == host);
@@ -77,7 +75,7 @@ pub(super) fn probed_links(application: &ExploredApplication, traffic: &Traffic)
     links
 }
 
-pub(super) fn faults(application: &ExploredApplication, traffic: &Traffic) -> Vec<PlannedFault> {
+pub(super) fn faults(application: &SystemFile, traffic: &Traffic) -> Vec<PlannedFault> {
     use FaultKind::{Crash, Cut, Hang, KillAgent, Lose, Partition, PowerOff, Slow, Stop};
     let kinds = |(from, to)| (application.kind(from), application.kind(to));
     let links = probed_links(application, traffic).into_iter().map(kinds);
@@ -99,11 +97,11 @@ pub(super) fn faults(application: &ExploredApplication, traffic: &Traffic) -> Ve
     faults
 }
 
-/// The faults that `only` names, or all. A host stands for those that are like it, and amounts may be omitted.
+/// The faults that `only` names, or all. Amounts may be omitted.
 pub(super) fn select(
     all: Vec<PlannedFault>,
     only: &[String],
-    application: &ExploredApplication,
+    application: &SystemFile,
 ) -> anyhow::Result<Vec<PlannedFault>> {
     if only.is_empty() {
         return Ok(all);
@@ -119,10 +117,14 @@ pub(super) fn select(
         let is_meant =
             |label: &String| words.len() > 1 && label.split(' ').collect::<Vec<_>>().starts_with(&words);
         let position = labels.iter().position(is_meant);
-        selected.push(
-            all[position
-                .with_context(|| format!("--only {text:?}: expected one of {}", labels.join(", ")))?],
-        );
+        let mut fault = all
+            [position.with_context(|| format!("--only {text:?}: expected one of {}", labels.join(", ")))?];
+        let mut named = text.split_whitespace().skip(1).filter_map(|word| application.number_of(word).ok());
+        if let FaultKind::Cut(from) = &mut fault.kind {
+            *from = named.next().unwrap_or(*from);
+        }
+        fault.target = named.next().unwrap_or(fault.target);
+        selected.push(fault);
     }
     Ok(selected)
 }
@@ -131,10 +133,9 @@ pub(super) fn select(
 mod tests {
     use super::*;
 
-    fn shop() -> ExploredApplication {
+    fn shop() -> SystemFile {
         let groups = "[{ names = ['web'] }, { names = ['c1', 'c2'] }, { names = ['db'] }, { names = ['worker'] }, { names = ['idle'] }]";
-        ExploredApplication::parse(&format!("probe.url = 'http://web/'\nhosts = {groups}"), "/".as_ref())
-            .unwrap()
+        SystemFile::parse(&format!("probe.url = 'http://web/'\nhosts = {groups}"), "/".as_ref()).unwrap()
     }
 
     #[test]
@@ -155,6 +156,10 @@ mod tests {
         let all = faults(&shop(), &Traffic::from([((0, 1), 9)]));
         let traffic = Traffic::from([((0, 1), 1), ((0, 2), 9)]);
         let selected = select(all, &["cut web c2".to_owned(), "slow c1".to_owned()], &shop()).unwrap();
+        assert_eq!(
+            Vec::from_iter(selected.iter().map(|fault| fault.label(&shop()))),
+            ["cut web c2", "slow c1 300ms"]
+        );
         let labels = selected.iter().map(|fault| fault.aimed(&shop(), &traffic).label(&shop()));
         assert_eq!(Vec::from_iter(labels), ["cut web c2", "slow c2 300ms"]);
     }

@@ -1,11 +1,12 @@
 //! The result of an exploration, as a table and as JSON. `docs/reference/explore.md` lists the fields.
 
 use super::ExploreArgs;
-use super::file::ExploredApplication;
 use super::plan::{self, FaultKind};
-use super::trial::{CalmRun, TrialResult};
-use super::verdict::{FaultOutcome, TrialVerdict};
+use super::trial::TrialResult;
 use crate::console::table::{TextTable, cut};
+use crate::sandbox::system::file::SystemFile;
+use crate::sandbox::system::readiness::CalmRun;
+use crate::sandbox::system::verdict::{FaultOutcome, TrialVerdict};
 use crate::sandbox::timeline::TimelineEntry;
 use serde::Serialize;
 use shoal::host::os::shell_word;
@@ -34,7 +35,7 @@ pub(super) struct FaultRow {
     #[serde(skip)]
     aftermath: Option<String>,
     #[serde(skip)]
-    logs: TempDir,
+    logs: Option<TempDir>,
 }
 
 impl FaultRow {
@@ -55,6 +56,10 @@ impl FaultRow {
         }
     }
 
+    pub(super) fn summary(&self) -> String {
+        format!("{} {}", self.fault, self.outcome.verdict.as_str())
+    }
+
     fn cells(&self) -> [String; 6] {
         let FaultOutcome { verdict, probes, failed, slow, worst_s, last_failure_s, fault_s, error } =
             &self.outcome;
@@ -62,7 +67,7 @@ impl FaultRow {
         let mut note = match (verdict, last_failure_s, error) {
             (TrialVerdict::Recovers, Some(last_s), Some(error)) => format!("{error}, until {last_s:.1} s"),
             (TrialVerdict::Down, Some(last_s), Some(error)) if last_s - fault_s > 5.0 => {
-                format!("{error}, until {:.0} s after the repair", last_s - fault_s)
+                format!("{error}, until it recovered by itself {:.0} s after the repair", last_s - fault_s)
             }
             (TrialVerdict::Down, _, Some(error)) => format!("{error}, until the repair"),
             (TrialVerdict::Stuck, _, Some(error)) => format!("{error}, even after the repair"),
@@ -103,7 +108,7 @@ pub(super) struct ExploreReport {
 impl ExploreReport {
     /// Also saves the logs.
     pub(super) fn new(
-        application: &ExploredApplication,
+        application: &SystemFile,
         args: &ExploreArgs,
         calm: CalmRun,
         faults: Vec<FaultRow>,
@@ -130,7 +135,7 @@ impl ExploreReport {
         }
         if faults.iter().any(|row| row.has_collided) {
             notes.push(
-                "some trials started only alone: keep each server's files in $SANDBOX_DISK, or pass --jobs 1"
+                "some trials started only alone: either this machine is too busy (pass a lower --jobs), or a server keeps files outside $SANDBOX_DISK"
                     .to_owned(),
             );
         }
@@ -210,7 +215,8 @@ impl ExploreReport {
 
 fn save_logs(row: &FaultRow, args: &ExploreArgs) -> io::Result<()> {
     fs::create_dir_all(&args.logs)?;
-    for log in fs::read_dir(row.logs.path())? {
+    let Some(logs) = &row.logs else { return Ok(()) };
+    for log in fs::read_dir(logs.path())? {
         let log = log?;
         fs::copy(log.path(), args.logs.join(log.file_name()))?;
     }
@@ -223,6 +229,9 @@ fn repeating_command(args: &ExploreArgs, fault: &str) -> String {
         shell_word(&args.file.to_string_lossy()),
         shell_word(fault)
     );
+    if args.aims_at_busiest() {
+        command += " --busiest";
+    }
     if args.profile != "lan" {
         command += &format!(" --profile {}", args.profile);
     }

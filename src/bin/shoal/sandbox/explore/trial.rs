@@ -1,26 +1,22 @@
 //! Starts the application in a fresh sandbox, causes one fault, repairs it, and probes all the while.
 
 use super::ExploreArgs;
-use super::file::ExploredApplication;
-use super::plan::{DELAY_MS, FaultKind, LOSS_PERCENT, PlannedFault, Traffic};
-use super::probe::Prober;
-use super::site::TrialSandbox;
-use super::verdict::{self, FaultOutcome, PROOF, ProbeResult, TrialVerdict, successes_in_a_row};
-use crate::console::routing::reason_after_status;
-use crate::console::table::on_one_line;
+use super::plan::{DELAY_MS, FaultKind, LOSS_PERCENT, PlannedFault};
+use crate::sandbox::system::file::SystemFile;
+use crate::sandbox::system::probe::Prober;
+use crate::sandbox::system::readiness::{self, CalmRun, growth, missing_part};
+use crate::sandbox::system::running::RunningSystem;
+use crate::sandbox::system::verdict::{
+    self, FaultOutcome, PROOF, ProbeResult, TrialVerdict, successes_in_a_row,
+};
 use crate::sandbox::timeline::{TimelineCopy, TimelineEntry};
-use anyhow::{anyhow, bail};
+use anyhow::bail;
 use serde_json::json;
-use shoal::client::Client;
-use shoal_protocol::model::{HealthReport, ServiceHealth};
-use shoal_types::api::RoutingRow;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-/// The application has started once this many probes in a row have succeeded, and the catalog has not changed meanwhile.
-const PROBES_AT_START: usize = 10;
 /// HAProxy and Java keep an address for 30 s, which would hide that their resolver has gone.
 const DNS_CACHE_MAX: Duration = Duration::from_secs(35);
 /// This allows for a hung primary, whose standby takes over after about 8 s. A run of successes may finish.
@@ -32,15 +28,6 @@ const RECOVERY_MAX: Duration = Duration::from_secs(15);
 /// Failures that are closer to each other share a line of the timeline.
 const FAILURE_GAP_S: f64 = 1.0;
 
-/// What the application does without a fault.
-pub(super) struct CalmRun {
-    pub(super) start: Duration,
-    pub(super) traffic: Traffic,
-    /// Each service with each of its hosts.
-    pub(super) instances: BTreeSet<(String, String)>,
-    pub(super) notes: Vec<String>,
-}
-
 pub(super) struct TrialResult {
     /// With the host that was really hit.
     pub(super) fault: PlannedFault,
@@ -48,7 +35,7 @@ pub(super) struct TrialResult {
     pub(super) outcome: FaultOutcome,
     /// Since the fault.
     pub(super) timeline: Vec<TimelineEntry>,
-    pub(super) logs: TempDir,
+    pub(super) logs: Option<TempDir>,
     /// Why the application was not whole again after the repair.
     pub(super) aftermath: Option<String>,
     pub(super) was_late: bool,
@@ -56,11 +43,8 @@ pub(super) struct TrialResult {
     pub(super) has_collided: bool,
 }
 
-pub(super) async fn run_calm(
-    application: &ExploredApplication,
-    args: &ExploreArgs,
-) -> anyhow::Result<CalmRun> {
-    let (site, prober, mut calm) = start(application, args).await?;
+pub(super) async fn run_calm(application: &SystemFile, args: &ExploreArgs) -> anyhow::Result<CalmRun> {
+    let (mut site, prober, mut calm) = start(application, args).await?;
     let before = site.traffic().await?;
     let probes = prober.run(Instant::now(), async |probes| probes.len() >= PROOF).await;
     let errors: Vec<&String> = probes.iter().filter_map(|probe| probe.error.as_ref()).collect();
@@ -74,14 +58,14 @@ pub(super) async fn run_calm(
 
 /// If the verdict is worse than `accepts` even before the repair, the trial ends there, because a second one will count.
 pub(super) async fn run(
-    application: &ExploredApplication,
+    application: &SystemFile,
     args: &ExploreArgs,
     fault: &PlannedFault,
     calm_start: Duration,
     accepts: TrialVerdict,
 ) -> anyhow::Result<TrialResult> {
     let (mut site, prober, calm) = start(application, args).await?;
-    let fault = fault.aimed(application, &calm.traffic);
+    let fault = if args.aims_at_busiest() { fault.aimed(application, &calm.traffic) } else { *fault };
     let loses_resolver = fault.kind == FaultKind::KillAgent && site.uses_dns(fault.target).await?;
     let shortest = if loses_resolver { args.hold.max(DNS_CACHE_MAX) } else { args.hold };
     let longest = shortest.max(if matches!(fault.kind, FaultKind::Cut(_)) { CUT_MAX } else { FAULT_MAX });
@@ -161,111 +145,25 @@ pub(super) async fn run(
 }
 
 async fn start<'a>(
-    application: &'a ExploredApplication,
+    application: &'a SystemFile,
     args: &ExploreArgs,
-) -> anyhow::Result<(TrialSandbox<'a>, Prober, CalmRun)> {
-    let mut site = TrialSandbox::start(application, args).await?;
-    let (prober, client, began) =
-        (Prober::start(application, &site, args.deadline).await?, site.client()?, Instant::now());
-    let (mut catalog, mut traffic, mut steady_from) = (Vec::new(), Traffic::new(), 0);
-    let mut result = Ok(());
-    let is_over = async |probes: &[ProbeResult]| {
-        let rows = routing(&client).await.unwrap_or_default();
-        if let Err(error) = site.check_commands() {
-            result = Err(error);
-            return true;
+) -> anyhow::Result<(RunningSystem<'a>, Prober, CalmRun)> {
+    let logs = tempfile::Builder::new().prefix("shoal-explore-").tempdir()?;
+    let mut site =
+        RunningSystem::start(application, &[format!("--profile={}", args.profile)], Some(logs)).await?;
+    let prober = Prober::start(application, &site, args.deadline).await?;
+    match readiness::wait(application, &mut site, &prober, args.start_timeout, |_| ()).await {
+        Ok(calm) => Ok((site, prober, calm)),
+        Err(error) => {
+            site.close().await;
+            Err(error)
         }
-        let obstacle = match probes.last().map(|probe| &probe.error) {
-            None => Some("no probe has finished".to_owned()),
-            Some(Some(error)) => Some(format!("the probe fails: {error}")),
-            Some(None) if rows != catalog => Some("the catalog keeps changing".to_owned()),
-            Some(None) => unhealthy_service(&client).await.or_else(|| unequal_hosts(application, &rows)),
-        };
-        catalog = rows;
-        let Some(obstacle) = obstacle else {
-            return successes_in_a_row(&probes[steady_from..]) >= PROBES_AT_START;
-        };
-        (traffic, steady_from) = (site.traffic().await.unwrap_or_default(), probes.len());
-        let is_late = began.elapsed() > args.start_timeout;
-        if is_late {
-            result = Err(anyhow!("after {:?}, {obstacle}", args.start_timeout));
-        }
-        is_late
-    };
-    prober.run(began, is_over).await;
-    if let Err(error) = result {
-        let excluded = catalog.iter().filter(|row| !row.routing.returned).map(|row| {
-            let why = reason_after_status(row).unwrap_or_default();
-            on_one_line(&format!("lookups exclude {} on {} ({}: {why})", row.service, row.node, row.status))
-        });
-        let error = anyhow!(
-            "{error}{}{}",
-            excluded.fold(String::new(), |text, line| text + "\n" + &line),
-            site.log_ends()
-        );
-        site.close().await;
-        return Err(error);
     }
-    let traffic = growth(&traffic, site.traffic().await?);
-    let calm =
-        CalmRun { start: began.elapsed(), traffic, instances: instances_of(&catalog), notes: site.notes() };
-    Ok((site, prober, calm))
-}
-
-fn growth(before: &Traffic, mut after: Traffic) -> Traffic {
-    after.retain(|link, frames| {
-        *frames -= before.get(link).unwrap_or(&0);
-        *frames > 0
-    });
-    after
-}
-
-async fn routing(client: &Client) -> anyhow::Result<Vec<RoutingRow>> {
-    Ok(client.get_with_index("/v1/shoal/routing").await?.0)
-}
-
-fn instances_of(rows: &[RoutingRow]) -> BTreeSet<(String, String)> {
-    rows.iter().map(|row| (row.service.clone(), row.node.clone())).collect()
-}
-
-/// What the catalog lacks, compared with the start.
-async fn missing_part(client: &Client, calm: &CalmRun) -> Option<String> {
-    let present = instances_of(&routing(client).await.unwrap_or_default());
-    match calm.instances.difference(&present).next() {
-        Some((service, host)) => Some(format!("{service} is not on {host}")),
-        None => unhealthy_service(client).await,
-    }
-}
-
-async fn unhealthy_service(client: &Client) -> Option<String> {
-    let reports = match client.get_with_index::<Vec<HealthReport>>("/v1/shoal/services?exceptions").await {
-        Ok((reports, _)) => reports,
-        Err(error) => return Some(error.to_string()),
-    };
-    let HealthReport { service, health, reason, .. } =
-        reports.into_iter().find(|report| report.health != ServiceHealth::Healthy)?;
-    Some(format!("{service} is {health}: {reason}"))
-}
-
-/// A replica that has not registered yet would make its twin look like the only instance.
-fn unequal_hosts(application: &ExploredApplication, rows: &[RoutingRow]) -> Option<String> {
-    let services = |host| {
-        BTreeSet::from_iter(
-            rows.iter().filter(|row| row.node == application.name(host)).map(|row| &row.service),
-        )
-    };
-    let host =
-        (0..application.hosts.len()).find(|host| services(*host) != services(application.kind(*host)))?;
-    Some(format!(
-        "{} and {} have different services",
-        application.name(application.kind(host)),
-        application.name(host)
-    ))
 }
 
 async fn cause(
-    site: &TrialSandbox<'_>,
-    application: &ExploredApplication,
+    site: &RunningSystem<'_>,
+    application: &SystemFile,
     PlannedFault { kind, target }: PlannedFault,
 ) -> anyhow::Result<()> {
     let name = application.name(target);
@@ -290,7 +188,7 @@ async fn cause(
 }
 
 async fn repair(
-    site: &mut TrialSandbox<'_>,
+    site: &mut RunningSystem<'_>,
     PlannedFault { kind, target }: PlannedFault,
 ) -> anyhow::Result<()> {
     match kind {

@@ -9,7 +9,7 @@ pub(super) fn explain(error: anyhow::Error) -> anyhow::Error {
     let remedy = remedy(errno, |path| std::fs::read_to_string(path).ok());
     anyhow::anyhow!(
         "--isolate does not work here: {error:#}\n{remedy}\n\
-         Without --isolate, the sandbox needs no namespaces. See docs/reference/sandbox.md#where-isolation-is-forbidden."
+         Without --isolate, or with --no-isolate for a file, the sandbox needs no namespaces. See docs/reference/sandbox.md#where-isolation-is-forbidden."
     )
 }
 

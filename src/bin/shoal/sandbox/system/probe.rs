@@ -1,16 +1,19 @@
 //! Sends an application's probe ten times a second, whether or not earlier ones have finished, as its users would.
 
-use super::file::{ExploredApplication, ProbeAction};
-use super::site::TrialSandbox;
+use super::file::{ProbeAction, ProbeTarget, SystemFile};
+use super::forwards;
+use super::running::RunningSystem;
 use super::verdict::ProbeResult;
 use crate::console::table::{cut, on_one_line};
+use crate::sandbox::directory::SandboxDescription;
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use http_body_util::{BodyExt as _, Empty};
 use hyper_util::rt::TokioIo;
-use serde_json::json;
+use shoal::client::LookupPurpose;
+use shoal_client::PendingBalancer;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::process::Stdio;
@@ -23,6 +26,8 @@ use tokio::process::ChildStdin;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
+/// The default for how long a probe may take.
+pub(in crate::sandbox) const DEADLINE: Duration = Duration::from_secs(4);
 const EVERY: Duration = Duration::from_millis(100);
 /// If a probe is sent that much too late, the machine is overloaded, and its failures say nothing about the application.
 const LATE: Duration = Duration::from_secs(1);
@@ -37,30 +42,64 @@ done"#;
 type PendingCommands = Arc<Mutex<BTreeMap<u64, oneshot::Sender<Result<(), String>>>>>;
 
 enum ProbeRoute {
-    Request { method: http::Method, uri: http::Uri, forward: SocketAddr },
-    Command { numbers: tokio::sync::Mutex<ChildStdin>, next: AtomicU64, pending: PendingCommands },
+    /// The file has no probe, so each one succeeds.
+    Absent,
+    Request {
+        method: http::Method,
+        uri: http::Uri,
+        forward: SocketAddr,
+    },
+    Service {
+        method: http::Method,
+        uri: http::Uri,
+        instances: PendingBalancer,
+        sandbox: Arc<SandboxDescription>,
+        from: usize,
+    },
+    Command {
+        numbers: tokio::sync::Mutex<ChildStdin>,
+        next: AtomicU64,
+        pending: PendingCommands,
+    },
 }
 
-pub(super) struct Prober {
+pub(in crate::sandbox) struct Prober {
     route: ProbeRoute,
     deadline: Duration,
     was_late: AtomicBool,
 }
 
 impl Prober {
-    pub(super) async fn start(
-        application: &ExploredApplication,
-        site: &TrialSandbox<'_>,
+    pub(in crate::sandbox) async fn start(
+        application: &SystemFile,
+        site: &RunningSystem<'_>,
         deadline: Duration,
     ) -> anyhow::Result<Self> {
         let route = match &application.probe {
-            ProbeAction::Request { method, uri, to } => {
-                let target = json!({"to": application.name(*to), "port": uri.port_u16().unwrap_or(80)});
-                let forward =
-                    site.ask_host(application.probe_host, "forward", target).await?.trim().parse()?;
-                ProbeRoute::Request { method: method.clone(), uri: uri.clone(), forward }
+            None => ProbeRoute::Absent,
+            Some(ProbeAction::Request { method, uri, to }) => {
+                let (method, uri, from) = (method.clone(), uri.clone(), application.probe_host);
+                match to {
+                    ProbeTarget::Host(to) => {
+                        let port = uri.port_u16().unwrap_or(80);
+                        let forward =
+                            forwards::path(&site.description, from, application.name(*to), port).await?;
+                        ProbeRoute::Request { method, uri, forward }
+                    }
+                    ProbeTarget::Service(name) => {
+                        let instances =
+                            site.client()?.with_purpose(LookupPurpose::Call).follow_eventually(name).await;
+                        ProbeRoute::Service {
+                            method,
+                            uri,
+                            instances,
+                            sandbox: Arc::clone(&site.description),
+                            from,
+                        }
+                    }
+                }
             }
-            ProbeAction::Command(command) => {
+            Some(ProbeAction::Command(command)) => {
                 let mut shell = site.shell(application.probe_host, COMMAND_LOOP);
                 let mut shell = shell
                     .arg(command)
@@ -78,13 +117,13 @@ impl Prober {
     }
 
     /// Whether a probe was sent too late since the last call.
-    pub(super) fn take_lateness(&self) -> bool {
+    pub(in crate::sandbox) fn take_lateness(&self) -> bool {
         self.was_late.swap(false, Ordering::Relaxed)
     }
 
     /// Probes until `is_over` accepts the results, and then waits for the pending ones. It gets them in the order of sending, up to
     /// the first that is pending.
-    pub(super) async fn run(
+    pub(in crate::sandbox) async fn run(
         &self,
         since: Instant,
         mut is_over: impl AsyncFnMut(&[ProbeResult]) -> bool,
@@ -133,7 +172,13 @@ impl Prober {
 impl ProbeRoute {
     async fn send(&self) -> anyhow::Result<()> {
         match self {
+            Self::Absent => Ok(()),
             Self::Request { method, uri, forward } => request(method, uri, *forward).await,
+            Self::Service { method, uri, instances, sandbox, from } => {
+                let instance = instances.get()?.choose().context("lookups return no instance")?;
+                let port = uri.port_u16().unwrap_or(instance.port);
+                request(method, uri, forwards::path(sandbox, *from, &instance.address, port).await?).await
+            }
             Self::Command { numbers, next, pending } => {
                 let (number, (sender, result)) = (next.fetch_add(1, Ordering::Relaxed), oneshot::channel());
                 pending.lock().unwrap_or_else(PoisonError::into_inner).insert(number, sender);
@@ -154,9 +199,8 @@ async fn read_results(results: BufReader<tokio::process::ChildStdout>, pending: 
             .ok()
             .and_then(|number| pending.lock().unwrap_or_else(PoisonError::into_inner).remove(&number));
         if let Some(sender) = sender {
-            sender
-                .send(if status == "0" { Ok(()) } else { Err(format!("exit status {status}: {text}")) })
-                .ok();
+            let error = format!("exit status {status}{}{text}", if text.is_empty() { "" } else { ": " });
+            sender.send(if status == "0" { Ok(()) } else { Err(error) }).ok();
         }
     }
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// This many successes in a row show that the application works. They take three seconds.
-pub(super) const PROOF: usize = 30;
+pub(in crate::sandbox) const PROOF: usize = 30;
 /// With fewer failures among the last [`PROOF`] probes, the application works, although not perfectly.
 const FAILURES_WHILE_DOWN: usize = 3;
 const SLOW_S: f64 = 1.0;
@@ -11,7 +11,7 @@ const SLOW_S: f64 = 1.0;
 /// Less is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum TrialVerdict {
+pub(in crate::sandbox) enum TrialVerdict {
     Survives,
     Recovers,
     Down,
@@ -19,7 +19,7 @@ pub(super) enum TrialVerdict {
 }
 
 impl TrialVerdict {
-    pub(super) const fn as_str(self) -> &'static str {
+    pub(in crate::sandbox) const fn as_str(self) -> &'static str {
         match self {
             Self::Survives => "survives",
             Self::Recovers => "recovers",
@@ -30,31 +30,31 @@ impl TrialVerdict {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct ProbeResult {
+pub(in crate::sandbox) struct ProbeResult {
     /// Since the fault began.
-    pub(super) sent_s: f64,
-    pub(super) took_s: f64,
-    pub(super) error: Option<String>,
+    pub(in crate::sandbox) sent_s: f64,
+    pub(in crate::sandbox) took_s: f64,
+    pub(in crate::sandbox) error: Option<String>,
 }
 
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct FaultOutcome {
-    pub(super) verdict: TrialVerdict,
-    pub(super) probes: usize,
-    pub(super) failed: usize,
+pub(in crate::sandbox) struct FaultOutcome {
+    pub(in crate::sandbox) verdict: TrialVerdict,
+    pub(in crate::sandbox) probes: usize,
+    pub(in crate::sandbox) failed: usize,
     /// They succeeded, but took more than a second.
-    pub(super) slow: usize,
-    pub(super) worst_s: f64,
+    pub(in crate::sandbox) slow: usize,
+    pub(in crate::sandbox) worst_s: f64,
     /// When the last probe that failed was sent.
-    pub(super) last_failure_s: Option<f64>,
+    pub(in crate::sandbox) last_failure_s: Option<f64>,
     /// How long the fault lasted.
-    pub(super) fault_s: f64,
+    pub(in crate::sandbox) fault_s: f64,
     /// The most frequent one.
-    pub(super) error: Option<String>,
+    pub(in crate::sandbox) error: Option<String>,
 }
 
 /// The number of successes at the end.
-pub(super) fn successes_in_a_row(probes: &[ProbeResult]) -> usize {
+pub(in crate::sandbox) fn successes_in_a_row(probes: &[ProbeResult]) -> usize {
     probes.iter().rev().take_while(|probe| probe.error.is_none()).count()
 }
 
@@ -63,7 +63,7 @@ fn ends_down(probes: &[ProbeResult]) -> bool {
 }
 
 /// Both lists are in the order of sending.
-pub(super) fn judge(during_fault: &[ProbeResult], after_repair: &[ProbeResult]) -> FaultOutcome {
+pub(in crate::sandbox) fn judge(during_fault: &[ProbeResult], after_repair: &[ProbeResult]) -> FaultOutcome {
     let all = || during_fault.iter().chain(after_repair);
     let errors: Vec<&String> = all().filter_map(|probe| probe.error.as_ref()).collect();
     let verdict = if ends_down(after_repair) {
