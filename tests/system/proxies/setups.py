@@ -76,8 +76,7 @@ class Setup:
             return nginx_configuration(port, upstream, guide_location(), site, is_grpc=is_grpc)
         if self.template == "haproxy":
             return self._with_protocol(render(agent, "haproxy.cfg.j2", '"8080"', f'"{port}"'), is_grpc)
-        (frontend,) = re.findall(r"<<'END'\n(.*?)END", GUIDE.section("HAProxy").blocks("sh")[0], re.DOTALL)
-        frontend = frontend.replace(":8090", f":{port}").replace("mode http", f"mode {self._mode}")
+        frontend = guide_frontend().replace(":8090", f":{port}").replace("mode http", f"mode {self._mode}")
         backends = render(agent, "haproxy-backends.cfg.j2", '"web": "http"', f'"web": "{self._mode}"')
         return self._with_protocol(DEBIAN_DEFAULTS + frontend + backends, is_grpc)
 
@@ -109,6 +108,12 @@ def render(agent: Agent, example: str, old: str = "", new: str = "") -> str:
     assert old in text, f"{example}: expected {old}"
     (agent.home / example).write_text(text.replace(old, new))
     return agent.cli("render", "--once", agent.home / example, "-")
+
+
+def guide_frontend() -> str:
+    """What the manual appends to haproxy.cfg."""
+    (frontend,) = re.findall(r"<<'END'\n(.*?)END", GUIDE.section("HAProxy").blocks("sh")[0], re.DOTALL)
+    return str(frontend)
 
 
 def guide_location() -> str:
