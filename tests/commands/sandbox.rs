@@ -357,6 +357,30 @@ async fn host_runs_its_configuration_without_what_reaches_outside() {
     assert!(!directory.path().join("data").exists());
 }
 
+#[tokio::test]
+async fn load_fails_only_after_a_restart_has_broken_the_application() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("sandbox.toml");
+    let write = |state: &str| {
+        let run = format!("echo {state} >state; exec {SHOAL} run db -- sleep 600");
+        let probe = "probe = { on = 'db', run = 'grep -q working state' }";
+        let text = format!("isolate = false\n{probe}\nhosts = [{{ names = ['db'], run = ['{run}'] }}]");
+        std::fs::write(&file, text).unwrap();
+    };
+    write("working");
+    let sandbox = Sandbox::start_with(SHOAL, &[file.to_str().unwrap(), "--format=json"]).await.unwrap();
+    sandbox.start_load().await.unwrap();
+    let before = sandbox.stop_load().await.unwrap();
+
+    write("broken");
+    sandbox.host("db").unwrap().restart().await.unwrap();
+    sandbox.start_load().await.unwrap();
+    let after = sandbox.stop_load().await.unwrap();
+
+    assert!(before.probes >= 10 && before.failures.is_empty(), "{before:?}");
+    assert!(after.probes >= 10 && after.failures.len() == after.probes, "{after:?}");
+}
+
 #[test]
 fn exec_as_the_last_command_of_bash_does_not_wait_for_the_background_jobs() {
     let script =

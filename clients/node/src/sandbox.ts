@@ -26,6 +26,11 @@ export type HostsFor<Names extends HostNames> = Names extends readonly string[] 
 export interface SandboxOptions<Names extends HostNames = HostNames> {
   /** The default is three hosts. */
   hosts?: Names;
+  /**
+   * The path of a `sandbox.toml`, instead of `hosts` and `configDirs`. Its commands start too, and the start waits until their services
+   * are healthy. Its hosts are isolated, unless the file or `isolate: false` says otherwise.
+   */
+  file?: string | undefined;
   /** Gives each host its own network, without a route to the internet. The system must allow namespaces. */
   isolate?: boolean | undefined;
   /** The timings of failure detection. The default is `"local"`, and agents in production default to `"lan"`. */
@@ -38,18 +43,41 @@ export interface SandboxOptions<Names extends HostNames = HostNames> {
   binary?: string | undefined;
 }
 
+/** What the probes of `underLoad` saw. */
+export interface LoadResult {
+  /** The number of probes that were sent. */
+  probes: number;
+  /** The failed probes. `atMs` counts from the start of the load. */
+  failures: { atMs: number; error: string }[];
+  /** The duration of the slowest probe. */
+  slowestMs: number;
+}
+
+/** The line that `shoal sandbox` prints. */
+interface SandboxDescription {
+  control: string;
+  hosts: HostDescription[];
+  forwards?: { host: string; port: number; address: string }[];
+}
+
 type ThreeNames = readonly [string, string, string];
+
+/** A line of output of one of the file's commands, which the sandbox writes to the agents' log. */
+const COMMAND_LINE = /^\S+ +\|( |$)/;
 
 /** Real agents on simulated hosts. They and their applications end with `close`, or with this process. */
 export class Sandbox<Names extends HostNames = HostNames> implements AsyncDisposable {
   readonly hosts: HostsFor<Names>;
+  /** The local address of each of the file's forwards, by its target, such as `"web:80"`. */
+  readonly forwards: Readonly<Record<string, string>>;
   readonly #control: string;
   readonly #processes: SandboxProcesses;
   readonly #process: ChildProcess;
 
   private constructor(line: string, processes: SandboxProcesses, child: ChildProcess) {
-    const { control, hosts }: { control: string; hosts: HostDescription[] } = JSON.parse(line);
+    const { control, hosts, forwards = [] }: SandboxDescription = JSON.parse(line);
     this.hosts = hosts.map((host) => new Host(host, control, processes)) as unknown as HostsFor<Names>;
+    this.forwards = Object.fromEntries(forwards.map(({ host, port, address }) => [`${host}:${port}`, address]));
     this.#control = control;
     this.#processes = processes;
     this.#process = child;
@@ -57,14 +85,16 @@ export class Sandbox<Names extends HostNames = HostNames> implements AsyncDispos
 
   /** Starts the agents, and waits until they have formed a cluster. In a test, use `startSandbox`. */
   static async start<const Names extends HostNames = ThreeNames>(options: SandboxOptions<Names> = {}): Promise<Sandbox<Names>> {
-    checkOptions(options, ["hosts", "isolate", "profile", "configDirs", "env", "binary"]);
-    const { hosts = 3, isolate, profile = "local", configDirs = {}, env = {}, binary = "shoal" } = options;
+    checkOptions(options, ["hosts", "file", "isolate", "profile", "configDirs", "env", "binary"]);
+    const { hosts, file, isolate, profile = "local", configDirs = {}, env = {}, binary = "shoal" } = options;
     const command = [
       binary,
       "sandbox",
-      `--hosts=${hosts}`,
+      ...(hosts === undefined ? [] : [`--hosts=${hosts}`]),
+      ...(file === undefined ? [] : [resolve(file), "--format=json"]),
       `--profile=${profile}`,
       ...(isolate ? ["--isolate"] : []),
+      ...(isolate === false && file !== undefined ? ["--no-isolate"] : []),
       ...Object.entries(configDirs).map(([host, directory]) => `--config-dir=${host}=${directory}`),
       ...Object.entries(env).map(([name, value]) => `--env=${name}=${value}`),
     ];
@@ -80,6 +110,35 @@ export class Sandbox<Names extends HostNames = HostNames> implements AsyncDispos
     const log = processes.logs.get("agents")?.trim();
     if (child.pid) throw new SandboxError(`\`${command.join(" ")}\` failed:\n${log}`);
     throw new SandboxError(`cannot run the program ${binary} (${log}): install Shoal, or its package shoal-directory-bin`);
+  }
+
+  /** Returns the host with this name. */
+  host(name: string): Host {
+    const hosts: readonly Host[] = this.hosts;
+    const found = hosts.find((host) => host.name === name);
+    if (!found) throw new SandboxError(`there is no host ${name}: expected one of ${hosts.join(", ")}`);
+    return found;
+  }
+
+  /**
+   * Sends the file's probe ten times a second while `action` runs, and ten more times afterwards. A failed probe does not reject, so
+   * assert on the result.
+   */
+  async underLoad(action: () => unknown): Promise<LoadResult> {
+    await post(`${this.#control}/load/start`);
+    try {
+      await action();
+    } catch (error) {
+      await post(`${this.#control}/load/stop`).catch(() => {});
+      throw error;
+    }
+    const text = await post(`${this.#control}/load/stop`);
+    const result: { probes: number; failures: { at_s: number; error: string }[]; slowest_s: number } = JSON.parse(text);
+    return {
+      probes: result.probes,
+      failures: result.failures.map(({ at_s, error }) => ({ atMs: Math.round(at_s * 1000), error })),
+      slowestMs: Math.round(result.slowest_s * 1000),
+    };
   }
 
   /** Cuts the traffic between these groups, and replaces any earlier partition. The remaining hosts form a group too. */
@@ -108,7 +167,10 @@ export class Sandbox<Names extends HostNames = HostNames> implements AsyncDispos
     return post(`${this.#control}/report`);
   }
 
-  /** Returns the last 100,000 characters of the output of the agents and of each application. */
+  /**
+   * Returns the last 100,000 characters of the output of the agents and of each application. The output of the file's commands is in the
+   * agents' log, as `HOST | line`.
+   */
   logs(): Record<string, string> {
     return Object.fromEntries(this.#processes.logs);
   }
@@ -129,12 +191,15 @@ async function explanation(sandbox: Sandbox): Promise<string> {
   const report = await sandbox.report().catch(() => "");
   const cut = report.lastIndexOf("\n\n");
   const { agents = "", ...applications } = sandbox.logs();
+  const lines = agents.split("\n");
+  const ofAgents = lines.filter((line) => !COMMAND_LINE.test(line));
   const sections = [
     ["timeline", report.slice(0, Math.max(cut, 0))],
     ["lookups", report.slice(cut + 1)],
+    ["log of the commands", lines.filter((line) => COMMAND_LINE.test(line)).join("\n")],
     ...Object.entries(applications).map(([title, text]) => [`log of ${title}`, text]),
     // A sandbox that has ended has its report at the end of this log.
-    ["log of the agents", report ? agents.split("\n").filter((line) => / (WARN|ERROR) /.test(line)).join("\n") : agents],
+    ["log of the agents", ofAgents.filter((line) => !report || / (WARN|ERROR) /.test(line)).join("\n")],
   ];
   return sections.flatMap(([title, text]) => (text?.trim() ? `Shoal ${title}:\n${text.replace(/^\n+/, "").trimEnd()}\n` : [])).join("\n");
 }

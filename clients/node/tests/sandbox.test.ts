@@ -1,4 +1,6 @@
 import assert from "node:assert/strict";
+import { mkdtempDisposableSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
 import test from "node:test";
 import { Sandbox, SandboxError, startSandbox, WaitTimeoutError } from "shoal-directory/sandbox";
 import { watchProcess } from "./support.ts";
@@ -50,4 +52,20 @@ test("closing ends the applications, and keeps their output", async () => {
   assert.notEqual(await ended, 0);
   assert.equal(sandbox.logs()[`a: sh -c ${script}`].split("\n")[0], `${host.ip} 2`);
   await assert.rejects(host.powerOff(), /the sandbox has ended/);
+});
+
+test("a load fails once a restart has broken the application", async (t) => {
+  using directory = mkdtempDisposableSync(`${tmpdir()}/shoal-`);
+  const file = `${directory.path}/sandbox.toml`;
+  const text = `
+    probe = { on = "db", run = "grep -q up state" }
+    hosts = [{ names = ["db"], run = ["echo up >state; exec shoal run db -- sleep 600"] }]`;
+  writeFileSync(file, text);
+  const sandbox = await startSandbox(t, { file, isolate: false });
+  writeFileSync(file, text.replace("echo up", "echo down"));
+
+  const load = await sandbox.underLoad(() => sandbox.host("db").restart());
+
+  assert.ok(load.failures.length >= 10 && load.failures.length < load.probes && load.slowestMs > 0, JSON.stringify(load));
+  await assert.rejects(sandbox.underLoad(() => sandbox.host("bd")), /there is no host bd: expected one of db/);
 });

@@ -154,3 +154,25 @@ def test_no_process_survives_pytest(tmp_path: Path, pytestconfig: pytest.Config,
 
 def test_importing_the_package_does_not_import_pytest() -> None:
     assert result(program("import shoal.sandbox, sys; print('pytest' in sys.modules)")) == (0, "False\n", "")
+
+
+def test_load_fails_once_a_restart_has_broken_the_application(
+    shoal_sandbox_factory: Callable[..., Sandbox], tmp_path: Path
+) -> None:
+    file = tmp_path / "sandbox.toml"
+    file.write_text("""
+        probe = { on = "db", run = "grep -q up state" }
+        hosts = [{ names = ["db"], run = ["echo up >state; exec shoal run db -- sleep 600"] }]
+    """)
+    sandbox = shoal_sandbox_factory(file=file, isolate=False)
+    file.write_text(file.read_text().replace("echo up", "echo down"))
+
+    with sandbox.load() as load:
+        sandbox.host("db").restart()
+        assert not hasattr(load, "failures")
+
+    assert 10 <= len(load.failures) < load.probes
+    assert load.failures[-1].at_s > 0
+    assert load.slowest_s > 0
+    with pytest.raises(SandboxError, match="there is no host bd: expected one of db"):
+        sandbox.host("bd")

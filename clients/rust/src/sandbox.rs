@@ -30,6 +30,18 @@
 //! # }
 //! ```
 //!
+//! A `sandbox.toml` names the hosts, their commands and a probe, which can run as a load:
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let sandbox = shoal_client::sandbox::Sandbox::start_file("sandbox.toml").await?;
+//! sandbox.start_load().await?;
+//! sandbox.host("a").expect("the file has this host").restart().await?;
+//! assert_eq!(sandbox.stop_load().await?.failures, []);
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! A test that fails shows the agents' log, followed by a timeline and by what each host's lookups returned at the end.
 
 use super::transport::ClientRequest;
@@ -40,7 +52,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{self, BufRead as _, BufReader};
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -75,6 +87,28 @@ pub struct Host {
     control: String,
 }
 
+/// What the probes between [`Sandbox::start_load`] and [`Sandbox::stop_load`] saw.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[non_exhaustive]
+pub struct LoadResult {
+    /// The number of probes that were sent.
+    pub probes: usize,
+    /// The probes that failed.
+    pub failures: Vec<LoadFailure>,
+    /// The duration of the slowest probe, in seconds.
+    pub slowest_s: f64,
+}
+
+/// A probe of a load that failed.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[non_exhaustive]
+pub struct LoadFailure {
+    /// The seconds since the start of the load.
+    pub at_s: f64,
+    /// Why it failed, for people.
+    pub error: String,
+}
+
 #[derive(Debug)]
 struct SandboxProcess {
     child: Child,
@@ -100,7 +134,14 @@ impl Sandbox {
         Self::start_with("shoal", &["--isolate", "--hosts", &hosts.to_string()]).await
     }
 
-    /// The same with another program, and any flags of `shoal sandbox`.
+    /// Starts the hosts and commands of a `sandbox.toml`, and waits until their services are healthy. The hosts are isolated,
+    /// unless the file has `isolate = false`.
+    pub async fn start_file(file: impl AsRef<Path>) -> Result<Self, Error> {
+        let file = Path::new(".").join(file).display().to_string();
+        Self::start_with("shoal", &[file.as_str(), "--format=json"]).await
+    }
+
+    /// The same with another program, and any arguments of `shoal sandbox`. A file needs `--format=json`.
     pub async fn start_with(program: impl AsRef<OsStr>, flags: &[&str]) -> Result<Self, Error> {
         let mut command = Command::new(&program);
         command
@@ -131,9 +172,26 @@ impl Sandbox {
         Ok(sandbox)
     }
 
-    /// Its hosts, in the order of `--hosts`.
+    /// Its hosts, in the order of `--hosts` or of the file.
     pub fn hosts(&self) -> &[Host] {
         &self.hosts
+    }
+
+    /// The host with this name.
+    pub fn host(&self, name: &str) -> Option<&Host> {
+        self.hosts.iter().find(|host| host.name == name)
+    }
+
+    /// Starts to send the file's probe ten times a second, and replaces any running load.
+    pub async fn start_load(&self) -> Result<(), Error> {
+        control(&self.control, "load/start", &json!({})).await.map(drop)
+    }
+
+    /// Sends ten more probes, and waits for the pending ones. Failed probes are part of the result, and not an error.
+    pub async fn stop_load(&self) -> Result<LoadResult, Error> {
+        let text = control(&self.control, "load/stop", &json!({})).await?;
+        serde_json::from_str(&text)
+            .map_err(|error| Error::Io { request: "load/stop".to_owned(), source: io::Error::other(error) })
     }
 
     /// Cuts the traffic between these groups. The remaining hosts form another group. Unless the sandbox is isolated, this
@@ -203,9 +261,14 @@ impl Host {
         self.request("power-off", json!({})).await
     }
 
-    /// Boots it, which starts only its agent.
+    /// Boots it, which starts its agent and its commands from the file, but not the applications of [`Self::command`].
     pub async fn power_on(&self) -> Result<(), Error> {
         self.request("power-on", json!({})).await
+    }
+
+    /// Stops its commands with SIGTERM, starts those that the file has now, and waits for its services.
+    pub async fn restart(&self) -> Result<(), Error> {
+        self.request("restart", json!({})).await
     }
 
     /// Suspends its agent and applications, like a paused virtual machine.
@@ -229,7 +292,7 @@ impl Host {
     }
 
     /// Returns a local address whose TCP and UDP traffic goes from this host to `target`, and so meets the faults between
-    /// them. The sandbox must be isolated, and `target` must be on one of its hosts.
+    /// them. The sandbox must be isolated or have a file, and `target` must be on one of its hosts.
     ///
     /// The local address always accepts connections, so a connect timeout appears as a read timeout.
     pub async fn forward(&self, target: SocketAddr) -> Result<SocketAddr, Error> {

@@ -92,7 +92,7 @@ export class Host {
 
   /**
    * Resolves with a local address whose TCP and UDP traffic goes from this host to a port of `to`, and meets the faults between them.
-   * Connections are accepted locally, so a connect timeout appears as a read timeout, and a refusal as a reset. Needs `isolate`.
+   * Connections are accepted locally, so a connect timeout appears as a read timeout, and a refusal as a reset. Needs `isolate` or a file.
    */
   forward(to: Host | string, port: number): Promise<string> {
     return post(`${this.#control}/forward`, { to: String(to), port });
@@ -107,9 +107,14 @@ export class Host {
     return this.#cause("power-off");
   }
 
-  /** Boots it, which starts only its agent. */
+  /** Boots it, which starts its agent and its commands from the file, but not the applications of `run`. */
   powerOn(): Promise<void> {
     return this.#cause("power-on");
+  }
+
+  /** Stops its commands with SIGTERM, starts those that the file has now, and waits for its services. */
+  restart(): Promise<void> {
+    return this.#cause("restart");
   }
 
   /** Suspends its agent and applications, like a paused virtual machine. With `isolate`, it drops all packets. */

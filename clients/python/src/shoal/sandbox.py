@@ -1,6 +1,7 @@
 """A throwaway cluster for tests, with faults on request. It runs `shoal sandbox`, which needs Linux but not root.
 
 With pytest, use the fixture `shoal_sandbox`. Elsewhere, write `with Sandbox() as sandbox`.
+With `file=`, the sandbox also starts the commands of a `sandbox.toml`, and can run its probe as a load.
 
 By default all hosts share the machine's network, so a partition affects only the agents. With `isolate=True`, each host
 has its own network, and faults apply to the traffic of applications too.
@@ -16,10 +17,12 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
-from collections.abc import Iterable, Mapping
-from contextlib import ExitStack, closing
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
+from pathlib import Path
 from typing import IO, Any
 from urllib.parse import urlsplit
 
@@ -28,7 +31,7 @@ from shoal.catalog import Address
 from shoal.client import Client
 from shoal.errors import Error
 
-__all__ = ["Host", "Sandbox", "SandboxError", "WaitTimeoutError"]
+__all__ = ["Host", "Load", "LoadFailure", "Sandbox", "SandboxError", "WaitTimeoutError"]
 
 _LOG_BYTES_MAX = 100_000
 _END_SECONDS_MAX = 20
@@ -43,6 +46,28 @@ class SandboxError(Error):
 
 class WaitTimeoutError(SandboxError, AssertionError):
     """A lookup did not return what the test waited for. The message says what every host sees."""
+
+
+@dataclass(frozen=True)
+class LoadFailure:
+    """A probe of a load that failed."""
+
+    at_s: float
+    """The seconds since the start of the load."""
+    error: str
+
+
+class Load:
+    """The result of `Sandbox.load`. Its attributes exist only after the block, so an early assertion cannot pass."""
+
+    probes: int
+    """The number of probes that were sent."""
+    failures: list[LoadFailure]
+    slowest_s: float
+    """The duration of the slowest probe, in seconds."""
+
+    def __repr__(self) -> str:
+        return f"Load({vars(self)})"
 
 
 class _Processes:
@@ -156,11 +181,11 @@ class Host:
         return [Address(parts.hostname or "", parts.port or 0) for parts in found]
 
     def forward(self, to: Host | str, port: int) -> Address:
-        """Return a local address whose TCP and UDP traffic goes from this host to a port of `to`. Needs `isolate`.
+        """Return a local address whose TCP and UDP traffic goes from this host to a port of `to`.
 
         `to` is one of the sandbox's hosts, or its name or IP address. The traffic meets the faults between the two
         hosts. Connections are accepted locally, so a connect timeout appears as a read timeout, and a refusal as a
-        reset. Asking again returns the same address.
+        reset. Asking again returns the same address. Needs `isolate` or a file.
         """
         return _address(_request(f"{self._control}/forward", {"to": str(to), "port": port}))
 
@@ -172,8 +197,13 @@ class Host:
         _request(f"{self._control}/power-off")
 
     def power_on(self) -> None:
-        """Boot it, which starts only its agent."""
+        """Boot it, which starts its agent and its commands from the file, but not the applications of `run`."""
         _request(f"{self._control}/power-on")
+
+    def restart(self) -> None:
+        """Stop its commands with SIGTERM, start those that the file has now, and wait for its services."""
+        __tracebackhide__ = True
+        _request(f"{self._control}/restart")
 
     def freeze(self) -> None:
         """Suspend its agent and applications, like a paused virtual machine. With `isolate`, it drops all packets."""
@@ -219,9 +249,10 @@ class Sandbox:
 
     def __init__(
         self,
-        hosts: int | Iterable[str] = 3,
+        hosts: int | Iterable[str] | None = None,
         *,
-        isolate: bool = False,
+        file: str | os.PathLike[str] | None = None,
+        isolate: bool | None = None,
         profile: str = "local",
         config_dirs: Mapping[str, str | os.PathLike[str]] | None = None,
         env: Mapping[str, str] | None = None,
@@ -229,7 +260,9 @@ class Sandbox:
     ) -> None:
         """Start the agents, and wait until they have formed a cluster.
 
-        - `hosts`: their number, or their names. A name such as `"db:west"` puts the host into a zone.
+        - `hosts`: their number, or their names. The default is 3. A name such as `"db:west"` puts the host into a zone.
+        - `file`: a `sandbox.toml`, instead of `hosts` and `config_dirs`. Its commands start too, and this waits until
+          their services are healthy. Its hosts are isolated, unless the file or `isolate=False` says otherwise.
         - `isolate`: gives each host its own network, without a route to the internet. Where the system forbids the
           necessary namespaces, this raises `SandboxError` with the cause and the remedy.
         - `profile`: the timings of failure detection. Agents in production default to `"lan"`.
@@ -239,14 +272,22 @@ class Sandbox:
         program = shutil.which(os.fspath(binary), path=_search_path())
         if not program:
             raise SandboxError(f"the program {binary} was not found: install Shoal, or its wheel shoal-directory-bin")
-        listed = str(hosts) if isinstance(hosts, (int, str)) else ",".join(hosts)
-        command = [program, "sandbox", f"--hosts={listed}", f"--profile={profile}"]
+        command = [program, "sandbox", f"--profile={profile}"]
+        if hosts is not None:
+            command.append(f"--hosts={hosts if isinstance(hosts, (int, str)) else ','.join(hosts)}")
+        if file is not None:
+            command += [str(Path(file).absolute()), "--format=json"]
         if isolate:
             command.append("--isolate")
+        elif isolate is False and file is not None:
+            command.append("--no-isolate")
         command += [f"--config-dir={host}={os.fspath(path)}" for host, path in (config_dirs or {}).items()]
         command += [f"--env={name}={value}" for name, value in (env or {}).items()]
         self._processes = _Processes()
-        self._process = self._processes.start("agents", command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        # The file's commands inherit this `PATH`, so they find the same programs as those of `Host.run`.
+        variables = {**os.environ, "PATH": _search_path()}
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        self._process = self._processes.start("agents", command, env=variables, **pipes)
         line = self._process.stdout.readline() if self._process.stdout else b""
         if not line:
             with self._processes.cleanup:
@@ -254,7 +295,37 @@ class Sandbox:
         description = json.loads(line)
         self._control: str = description["control"]
         self.hosts = tuple(Host(host, self._control, self._processes) for host in description["hosts"])
+        self.forwards = {
+            f"{forward['host']}:{forward['port']}": _address(forward["address"])
+            for forward in description.get("forwards", ())
+        }
+        """The local address of each of the file's forwards, by its target, such as `"web:80"`."""
         running.append(self)
+
+    def host(self, name: str) -> Host:
+        """Return the host with this name."""
+        for host in self.hosts:
+            if host.name == name:
+                return host
+        raise SandboxError(f"there is no host {name}: expected one of {', '.join(_names(self.hosts))}")
+
+    @contextmanager
+    def load(self) -> Iterator[Load]:
+        """Send the file's probe ten times a second during a `with` block, and ten more times at its end.
+
+        A failed probe raises nothing, so assert on the result after the block.
+        """
+        load = Load()
+        _request(f"{self._control}/load/start")
+        try:
+            yield load
+        except Exception:
+            with suppress(SandboxError):
+                _request(f"{self._control}/load/stop")
+            raise
+        result = json.loads(_request(f"{self._control}/load/stop"))
+        load.probes, load.slowest_s = result["probes"], result["slowest_s"]
+        load.failures = [LoadFailure(failure["at_s"], failure["error"]) for failure in result["failures"]]
 
     def partition(self, *groups: Host | str | Iterable[Host | str]) -> None:
         """Cut the traffic between these groups, replacing any earlier partition. The remaining hosts form a group too.
@@ -286,7 +357,10 @@ class Sandbox:
         return _request(f"{self._control}/report")
 
     def logs(self) -> dict[str, str]:
-        """Return the last 100 KB of the output of the agents and of each application."""
+        """Return the last 100 KB of the output of the agents and of each application.
+
+        The output of the file's commands is in the agents' log, as `HOST | line`.
+        """
         return self._processes.logs()
 
     def close(self) -> None:
