@@ -1,15 +1,15 @@
-"""The shop of the testing guide, word for word."""
+"""The shop of the sandbox's reference, word for word."""
 
 from __future__ import annotations
 
 import re
 from pathlib import Path
 
-GUIDE = Path(__file__).resolve().parents[3] / "docs/testing.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs/reference/sandbox.md"
 
 
 def write_shop(directory: Path, *, retries: bool = True) -> None:
-    """Saves the guide's two servers and their test."""
-    for block in re.finditer(r"```py isolated\n(# (\S+)\n.*?)```", GUIDE.read_text(), re.DOTALL):
+    """Saves the page's two servers and their test."""
+    for block in re.finditer(r"```py isolated\n(# (\S+)\n.*?)```", PAGE.read_text(), re.DOTALL):
         text = block[1] if retries else block[1].replace("ATTEMPTS = 2", "ATTEMPTS = 1")
         (directory / block[2]).write_text(text)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from system.harness import Page, programs
+from system.harness import programs
 from system.isolation.users import ORDINARY_UID, User
 
 pytestmark = pytest.mark.release
@@ -27,6 +27,17 @@ POSTGRES_SHOP = """
 const pool = new (require("pg").Pool)({ host: "127.0.0.1", port: 15432, user: "tester", database: "postgres" });
 pool.on("error", (error) => console.error(error.message));
 const price = () => pool.query("SELECT 1").then((result) => result.rowCount);
+"""
+REDIS_FILE = """
+probe = "http://web/price"
+
+[[hosts]]
+names = ["web"]
+run = ["shoal proxy cache --listen 16379", "REDIS_URL=redis://127.0.0.1:16379 node shop.js"]
+
+[[hosts]]
+names = ["c1", "c2"]
+run = ["shoal run cache --port 6379 -- redis-server --dir $SANDBOX_DISK --protected-mode no"]
 """
 POSTGRES_FILE = """
 probe = { url = "http://web/price" }
@@ -66,13 +77,10 @@ def assert_neither_down_nor_stuck(user):
     assert {row["fault"]: row["verdict"] for row in rows if row["verdict"] in ("down", "stuck")} == {}
 
 
-def test_redis_shop_of_the_manual_is_never_down_or_stuck(sandbox):
+def test_redis_shop_is_never_down_or_stuck(sandbox):
     programs.debian("redis-server")
     user = user_with_shop(sandbox, "ioredis@6.2.0", REDIS_SHOP)
-    file = Page.read("docs/testing.md").section("Find the fault").blocks("toml")[0]
-    commands = [line.removesuffix(" &") for line in Page.read("docs/proxy.md").blocks("sh")[0].splitlines()]
-    assert '["node shop.js"]' in file
-    (user.home / "sandbox.toml").write_text(file.replace('["node shop.js"]', json.dumps(commands)))
+    (user.home / "sandbox.toml").write_text(REDIS_FILE)
 
     assert_neither_down_nor_stuck(user)
 
