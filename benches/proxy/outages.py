@@ -71,7 +71,7 @@ class Impact:
 
 @dataclass(frozen=True)
 class RouteResult:
-    """One route in one trial. `closed` counts the connections that were open before the fault and did not survive it."""
+    """One route in one trial. `closed` counts the connections from before the fault that did not survive it."""
 
     impacts: dict[Library, Impact]
     connections: int

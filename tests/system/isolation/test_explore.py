@@ -180,7 +180,7 @@ def test_only_faults_that_close_no_connection_take_the_sticky_client_down(user):
 def test_examples_of_the_manual_raise_no_alarm(user, example):
     shutil.copytree(ROOT / "docs/examples", user.home, dirs_exist_ok=True, copy_function=shutil.copy)
     user.home.chmod(0o755)
-    for page, name in ("docs/testing.md", "shop.py"), ("clients/node/README.md", "cart.ts"):
+    for page, name in ("docs/reference/sandbox.md", "shop.py"), ("clients/node/README.md", "cart.ts"):
         text = (ROOT / page).read_text()
         (user.home / name).write_text(re.search(rf"\n((?:#|//) {name}\n.*?)```", text, re.DOTALL)[1])
     (location,) = Page.read("docs/rendering.md").section("Timeouts for nginx", level=3).blocks("nginx")

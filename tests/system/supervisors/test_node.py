@@ -60,7 +60,7 @@ class Project:
 
     @contextmanager
     def under_load(self):
-        """Sends requests while recent lookups have returned the instance. Yields the list of lookups that were empty."""
+        """Sends requests while recent lookups have returned the instance. Yields the lookups that were empty."""
         empty, failures, succeeded, done = [], [], [], threading.Event()
 
         def send():
