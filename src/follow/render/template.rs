@@ -173,10 +173,10 @@ const GO_HINT: &str = "\nthis looks like a Go template, as for consul-template; 
     {% for i in service(\"web\") %}{{ i.address }}:{{ i.port }}{% endfor %} (docs/reference/templates.md)";
 
 /// Whether any action has Go's syntax: a comment, a variable, a field, a keyword or a call without parentheses. A template with
-/// Jinja's statements may only be writing such text, as Prometheus's rules need.
-fn is_go_template(source: &str) -> bool {
-    let action = r#"\{\{-?\s*(/\*|[$.]|(range|with|if|define|template|block)\s|(end|else)\s*-?\}\}|\w+\s+["`$.]|\w+\s+\(\w+\s+["`$.])"#;
-    !source.contains("{%") && regex::Regex::new(action).expect("is valid").is_match(source)
+/// Jinja's statements may only be writing such text, as Prometheus's rules need, so there only the `failed` line counts.
+fn is_go_template(source: &str, failed: &str) -> bool {
+    let action = r#"\{\{-?\s*(/\*|[$.]|(range|with|if|define|template|block)\s|(end|else)\s*-?\}\}|\w+\s+(\(\w+\s+)?["`$.])"#;
+    regex::Regex::new(action).expect("is valid").is_match(if source.contains("{%") { failed } else { source })
 }
 
 /// Formats an error that begins with `name:line` and shows that line.
@@ -185,7 +185,8 @@ fn describe(name: &str, source: &str, line: Option<usize>, error_text: &str) -> 
     match source.lines().nth(line.saturating_sub(1)) {
         Some(text) => {
             let shown: String = text.trim_end().chars().take(LINE_CHARS_MAX).collect();
-            let hint = if error_text.contains("syntax") && is_go_template(source) { GO_HINT } else { "" };
+            let hint =
+                if error_text.contains("syntax") && is_go_template(source, text) { GO_HINT } else { "" };
             format!("{name}:{line}: {error_text}\n  {line} | {shown}{hint}")
         }
         None => format!("{name}:{line}: {error_text}"),

@@ -238,6 +238,7 @@ fn syntax_error_names_go_wherever_its_syntax_appears() {
         assert!(has_hint(&format!("{{{{ ? }}}}\n{action}")), "{action}");
         assert!(!has_hint(&format!("{{{{ ? }}}}\n{{% raw %}}{action}{{% endraw %}}")), "{action}");
     }
+    assert!(has_hint("{% for i in all %}{{ .Address }}{% endfor %}"));
     assert!(!has_hint("{{ range(3 }} {{ end_time }} {{ if_name | upper }} {{ a ~ \"b\" }}"));
 }
 

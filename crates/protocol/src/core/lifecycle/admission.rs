@@ -248,7 +248,7 @@ impl Lifecycle {
             }
         }
         let joins_members = members.iter().any(|addr| join.contains(addr) || self.printed.contains(*addr));
-        let leads_home = joins_members || self.join_setting.leads_home(&join, !members.is_empty());
+        let leads_home = joins_members || self.join_setting.leads_home(&join);
         let failed = healing::failed_by_recency(lower.members.peers(), cx.now);
         let others = self.address_book(lower.members.peers(), cx);
         lower.keys.key_search(

@@ -17,9 +17,22 @@ pub struct JoinSetting {
 }
 
 impl JoinSetting {
-    /// Whether the addresses in `join` are still this cluster's. The same name can lead to another cluster at another site, where the
-    /// host reaches no member, and knows no address.
-    pub(super) fn leads_home(&self, join: &[SocketAddr], has_members: bool) -> bool {
-        self.is_proven && (has_members || join.iter().any(|addr| self.known.contains(addr)))
+    /// Whether the addresses in `join` are still this cluster's. The same name or program can come to lead to another cluster.
+    pub(super) fn leads_home(&self, join: &[SocketAddr]) -> bool {
+        self.is_proven && join.iter().any(|addr| self.known.contains(addr))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unchanged_setting_leads_home_only_through_a_known_address() {
+        let [seed, stranger] = ["10.0.0.1:7946", "10.0.9.1:7946"].map(|addr| addr.parse().unwrap());
+        let proven = JoinSetting { fingerprint: 1, is_proven: true, known: vec![seed] };
+        assert!(proven.leads_home(&[seed]));
+        assert!(!proven.leads_home(&[stranger]));
+        assert!(!JoinSetting { is_proven: false, ..proven }.leads_home(&[seed]));
     }
 }

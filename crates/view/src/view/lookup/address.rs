@@ -79,10 +79,12 @@ impl<'a> FoundInstance<'a> {
     }
 
     fn parse(&self, address: &'a str) -> InstanceAddress<'a> {
-        // Java's frameworks register their host's name, which a name server may not know.
-        let is_own_name = address.trim_suffix('.').eq_ignore_ascii_case(self.node.record.name.as_str());
-        if address.is_empty() || (is_own_name && !is_loopback(address) && address.parse::<IpAddr>().is_err())
-        {
+        // Java's frameworks register their host's name, which no name server knows without a domain. With one, the name can
+        // lead to another network than the node's address does.
+        let name = address.trim_suffix('.');
+        let is_own_name =
+            name.eq_ignore_ascii_case(self.node.record.name.as_str()) && !name.contains(['.', ':']);
+        if address.is_empty() || (is_own_name && !is_loopback(address)) {
             return InstanceAddress::Node(self.node.record.addr.ip());
         }
         let bare = address.strip_circumfix('[', ']').unwrap_or(address);

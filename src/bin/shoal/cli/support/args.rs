@@ -273,7 +273,9 @@ impl CheckFlags {
 /// check's definition also works with an older agent.
 fn without_warning(command: &str) -> String {
     let quoted = command.replace('\'', r"'\''");
-    format!("(eval '{quoted}'); s=$?; [ $s != 1 ] || {{ echo 'exit status 1'; s=2; }}; exit $s")
+    // A shell that stayed with the command among its arguments would be found by `pgrep -f`.
+    let wrapper = r#"(eval "$_CHECK"); s=$?; [ $s != 1 ] || { echo " exit status 1"; s=2; }; exit $s"#;
+    format!("_CHECK='{quoted}' exec /bin/sh -c '{wrapper}'")
 }
 
 #[cfg(test)]
@@ -301,6 +303,14 @@ mod tests {
                 "{script}: {wrapped:?}"
             );
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn script_is_not_among_the_arguments_of_its_shell() {
+        let script = without_warning("exec grep -c needle /proc/$$/cmdline");
+        let output = std::process::Command::new("/bin/sh").args(["-c", &script]).output().unwrap();
+        assert!(output.stdout.starts_with(b"0\n"), "{output:?}");
     }
 
     #[test]

@@ -23,6 +23,7 @@ use shoal_protocol::model::phrases::NOT_SAVED;
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io::ErrorKind;
+use std::path::Path;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -84,7 +85,10 @@ impl Hold {
         }
         let (chooses_id, status, note) = (args.definition.id.is_none(), args.status, args.note.clone());
         let terms = ClaimTerms { service, chooses_id, attaches, phase: ClaimPhase::Starting, status, note };
-        let (claimant, drain) = (Claimant::new(client.clone(), terms), args.drain);
+        // If one server has several names, they all drain while the innermost `shoal run` waits.
+        let is_outer = matches!(&args.command[..], [program, word, ..] if Path::new(program).ends_with("shoal") && word == "run");
+        let (claimant, drain) =
+            (Claimant::new(client.clone(), terms), args.drain.or(is_outer.then_some(Duration::ZERO)));
         let readiness = Readiness::new(client.clone(), has_checks);
         let hold = Self { client, claimant, readiness, every: args.every, drain };
         let refused = match timeout(REGISTER_MAX, hold.first_claim()).await {

@@ -43,9 +43,17 @@ fn is_substitute(other: &RankedInstance, own: &ServiceInstance, node: &str) -> b
         && other.instance.health() < Health::Critical
         && !other.instance.is_last_resort()
         && other.cause != Some(InstanceCause::Silent);
-    // Tags can name a shard or a role. On the same host, they more likely name the next version.
-    let has_same_role = own.tags.iter().all(has_tag) || other.instance.node.name == node;
+    // Tags can name a shard or a role. Only on the same host can the instance be the next version.
+    let has_same_role =
+        own.tags.iter().all(|tag| has_tag(tag) || (other.instance.node.name == node && names_version(tag)));
     is_ready && has_same_role && !other.single_writer && priority(service) == priority(own)
+}
+
+fn names_version(tag: &str) -> bool {
+    let tag = tag.to_ascii_lowercase();
+    let number =
+        tag.strip_prefix('v').is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
+    number || tag.starts_with("version") || ["blue", "green"].contains(&tag.as_str())
 }
 
 #[cfg(test)]
@@ -76,7 +84,11 @@ mod tests {
             *entry.pointer_mut(field).unwrap() = value;
             let other = serde_json::from_value(entry).unwrap();
             assert_eq!(is_substitute(&other, &own, "a"), expected, "{other:?}");
-            assert_eq!(is_substitute(&other, &own, "b"), expected || field == "/Service/Tags", "{other:?}");
+            assert_eq!(is_substitute(&other, &own, "b"), expected, "{other:?}");
+            let versioned =
+                ServiceInstance { tags: vec!["shard-1".to_owned(), "v1.4".to_owned()], ..own.clone() };
+            assert!(!is_substitute(&other, &versioned, "a"), "{other:?}");
+            assert_eq!(is_substitute(&other, &versioned, "b"), expected, "{other:?}");
         }
     }
 }
