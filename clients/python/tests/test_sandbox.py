@@ -176,3 +176,22 @@ def test_load_fails_once_a_restart_has_broken_the_application(
     assert load.slowest_s > 0
     with pytest.raises(SandboxError, match="there is no host bd: expected one of db"):
         sandbox.host("bd")
+
+
+def test_start_leaves_a_forwarded_port_to_its_server(
+    shoal_sandbox_factory: Callable[..., Sandbox], tmp_path: Path
+) -> None:
+    (tmp_path / "rebind.py").write_text("""
+import os, socket, time
+address, until = (os.environ["SANDBOX_IP"], 18080), time.time() + 2
+while time.time() < until:
+    socket.create_server(address).close()
+server = socket.create_server(address)
+time.sleep(600)
+""")
+    file = tmp_path / "sandbox.toml"
+    file.write_text(f"forward = ['a:18080']\nhosts = [{{ names = ['a'], run = ['{sys.executable} rebind.py'] }}]")
+
+    sandbox = shoal_sandbox_factory(file=file, isolate=False)
+
+    assert "exited" not in sandbox.report()

@@ -259,7 +259,7 @@ fn require_isolation(description: &SandboxDescription, request: &str) -> anyhow:
 fn needs_isolation(request: &str) -> String {
     format!(
         "{request} needs hosts with networks of their own: expected a sandbox that was started with --isolate \
-         (in Python, isolate=True)"
+         (in Python, isolate=True), or a file without --no-isolate"
     )
 }
 

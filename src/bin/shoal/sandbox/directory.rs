@@ -162,19 +162,19 @@ pub(super) fn find(named: Option<PathBuf>) -> anyhow::Result<SandboxDescription>
         None => nearest(own_directories().filter(|path| is_running(path)).collect()),
     };
     match &running[..] {
-        [] => bail!("no sandbox is running: start one with `shoal sandbox`"),
+        [] => bail!("no sandbox is running for this directory: start one with `shoal sandbox`"),
         [path] => SandboxDescription::load(path),
         _ => bail!("several sandboxes are running: expected --sandbox with one of {running:?}"),
     }
 }
 
-/// Those sandboxes whose project is the closest one around the current directory, or all if there is none.
+/// Those sandboxes whose project is the closest one around the current directory. Otherwise all, except for projects elsewhere.
 fn nearest(mut running: Vec<PathBuf>) -> Vec<PathBuf> {
     let here = std::env::current_dir().unwrap_or_default();
-    let project_of = |path: &PathBuf| {
-        SandboxDescription::load(path).ok()?.project.filter(|project| here.starts_with(project))
-    };
-    let closest = running.iter().filter_map(project_of).max();
-    running.retain(|path| project_of(path) == closest);
+    let project_of = |path: &PathBuf| SandboxDescription::load(path).ok()?.project;
+    match running.iter().filter_map(project_of).filter(|project| here.starts_with(project)).max() {
+        None => running.retain(|path| project_of(path).is_none_or(|project| project.starts_with(&here))),
+        closest => running.retain(|path| project_of(path) == closest),
+    }
     running
 }

@@ -9,10 +9,12 @@ use crate::console::table::on_one_line;
 use anyhow::{Context as _, bail};
 use serde::Deserialize;
 use shoal::client::{Client, Endpoint, Error, LookupPurpose, Query};
+use shoal::host::os::listeners::TcpListeners;
 use shoal::serve::suggest::did_you_mean;
 use shoal_protocol::model::CatalogState;
 use shoal_types::api::{HistoryEntry, RoutingRow, StatusReport};
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -235,11 +237,25 @@ async fn describe_lookups(
     Ok(lines)
 }
 
-/// A hint, if nothing listens at this port of the host's address.
+/// Why nothing can be reached at this port of the host's address, if that is so.
 pub(super) fn closed_port(host: &HostDescription, stack: Option<&NetworkStack>, port: u16) -> Option<String> {
-    // Binding tells whether the port is in use, without sending anything to the application.
-    let bind = || std::net::TcpListener::bind((host.ip, port));
-    stack.map_or_else(bind, |stack| stack.open_socket(bind)).ok()?;
+    // A connection would reach the application, and binding the port could take it away from a server that is starting.
+    let read = || Ok(TcpListeners::current());
+    let mut listeners = stack.map_or_else(read, |stack| stack.open_socket(read)).ok()?;
+    listeners.retain(|socket| socket.address.port() == port);
+    if listeners.iter().any(|socket| socket.serves(host.ip.into())) {
+        return None;
+    }
     let address = if stack.is_some() { "0.0.0.0" } else { "$SANDBOX_IP" };
-    Some(format!("nothing listens there: a server must bind {address}, not 127.0.0.1"))
+    Some(
+        match listeners
+            .iter()
+            .find(|socket| socket.serves(Ipv4Addr::LOCALHOST.into()) || socket.address.is_ipv6())
+        {
+            Some(socket) => {
+                format!("nothing listens there: a server must bind {address}, not {}", socket.address.ip())
+            }
+            None => "nothing listens there".to_owned(),
+        },
+    )
 }

@@ -180,7 +180,7 @@ impl SystemFile {
         let port = |text: &str| text.parse().ok().map(NonZeroU16::get);
         let parts = match text.split(':').collect::<Vec<_>>()[..] {
             [local, host, target] => (port(local), host, port(target)),
-            [host, target] => (Some(0), host, port(target)),
+            [host, target] if port(host).is_none() => (Some(0), host, port(target)),
             _ => (None, text, None),
         };
         let (Some(local), host, Some(port)) = parts else {

@@ -78,6 +78,11 @@ impl SystemFront<'_> {
             PowerState::Frozen | PowerState::Hung => bail!("{name} is suspended: expected resume first"),
         }
         let edited = SystemFile::read(self.path)?;
+        ensure!(
+            edited.env == self.system.env,
+            "{}: env has changed, which needs a new start of the sandbox",
+            self.path.display()
+        );
         let scripts = edited.group(edited.number_of(name)?).run.clone();
         self.stop(host).await;
         let mut site = self.site.lock().await;

@@ -175,7 +175,10 @@ impl ProbeRoute {
             Self::Absent => Ok(()),
             Self::Request { method, uri, forward } => request(method, uri, *forward).await,
             Self::Service { method, uri, instances, sandbox, from } => {
-                let instance = instances.get()?.choose().context("lookups return no instance")?;
+                let instance = instances
+                    .get()?
+                    .choose()
+                    .with_context(|| format!("lookups return no instance for {uri}"))?;
                 let port = uri.port_u16().unwrap_or(instance.port);
                 request(method, uri, forwards::path(sandbox, *from, &instance.address, port).await?).await
             }

@@ -2,6 +2,7 @@
 
 use super::file::SystemFile;
 use super::output;
+use crate::sandbox::args::DIRECTORY_VARIABLE;
 use crate::sandbox::directory::SandboxDescription;
 use crate::sandbox::{lookups, processes};
 use anyhow::{Context as _, bail};
@@ -108,6 +109,8 @@ impl<'a> RunningSystem<'a> {
     pub(in crate::sandbox) fn shell(&self, host: usize, script: &str) -> Command {
         let exec = &self.description.hosts[host].exec;
         let mut command = Command::new(&exec[0]);
+        // A subcommand on a host must reach this sandbox, also while the same file runs in another one.
+        command.env(DIRECTORY_VARIABLE, &self.description.directory);
         command.args(&exec[1..]).args(["sh", "-c", script]).current_dir(&self.application.directory);
         command
     }

@@ -42,6 +42,9 @@ pub(in crate::sandbox) async fn serve(
     system.isolate &= !args.no_isolate;
     let ports = FixedPorts::take(&system, args.is_for_test()).await?;
     let mut site = RunningSystem::start(&system, &args.flags_for_hosts(), None).await?;
+    let project = if args.is_for_test() { None } else { Some(system.directory.canonicalize()?) };
+    Arc::make_mut(&mut site.description).project = project;
+    site.description.save()?;
     let prober = Prober::start(&system, &site, probe::DEADLINE).await?;
     let mut reported = Instant::now();
     let report = |obstacle: &str| {
@@ -67,7 +70,7 @@ pub(in crate::sandbox) async fn serve(
         SystemFront { path, system: &system, hosts, site: site.into(), load: &load, calm, start_timeout };
     let listener = ControlListener::bind().await?;
     let session = async {
-        let (sandbox, dashboard) = publish(&front, &listener, ports, args).await?;
+        let (sandbox, dashboard) = publish(&front, &listener, ports).await?;
         let attended = async {
             if !args.script.is_empty() {
                 return run_script(args, &sandbox, ended).await;
@@ -105,13 +108,11 @@ async fn publish(
     front: &SystemFront<'_>,
     listener: &ControlListener,
     ports: FixedPorts,
-    args: &SandboxArgs,
 ) -> anyhow::Result<(SandboxDescription, SocketAddr)> {
     // The subcommands must also work in a shell on a host.
     front.hosts.ask("expose", &json!({"port": listener.port})).await?;
     let (forwards, dashboard) = ports.open(front.system, &front.hosts).await?;
-    let project = if args.is_for_test() { None } else { Some(front.system.directory.canonicalize()?) };
-    let sandbox = SandboxDescription { control: listener.url(), forwards, project, ..(*front.hosts).clone() };
+    let sandbox = SandboxDescription { control: listener.url(), forwards, ..(*front.hosts).clone() };
     sandbox.save()?;
     Ok((sandbox, dashboard))
 }

@@ -22,6 +22,7 @@ use shoal::client::{
 use shoal_protocol::model::phrases::NOT_SAVED;
 use std::convert::Infallible;
 use std::ffi::OsString;
+use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
@@ -86,7 +87,7 @@ impl Hold {
         let (chooses_id, status, note) = (args.definition.id.is_none(), args.status, args.note.clone());
         let terms = ClaimTerms { service, chooses_id, attaches, phase: ClaimPhase::Starting, status, note };
         // If one server has several names, they all drain while the innermost `shoal run` waits.
-        let is_outer = matches!(&args.command[..], [program, word, ..] if Path::new(program).ends_with("shoal") && word == "run");
+        let is_outer = matches!(&args.command[..], [program, word, ..] if word == "run" && is_shoal(program));
         let (claimant, drain) =
             (Claimant::new(client.clone(), terms), args.drain.or(is_outer.then_some(Duration::ZERO)));
         let readiness = Readiness::new(client.clone(), has_checks);
@@ -207,6 +208,10 @@ impl Hold {
             ));
         }
     }
+}
+
+fn is_shoal(program: &OsString) -> bool {
+    Path::new(program).ends_with("shoal") || std::env::args_os().next().as_ref() == Some(program)
 }
 
 /// Whether the agent may answer later. It never would if this user may not open its socket.
