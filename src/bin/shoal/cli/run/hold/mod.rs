@@ -22,7 +22,6 @@ use shoal::client::{
 use shoal_protocol::model::phrases::NOT_SAVED;
 use std::convert::Infallible;
 use std::ffi::OsString;
-use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
