@@ -14,8 +14,8 @@ const PAUSE_MS_MAX = 1000;
 const RETRY_PAUSE_MS = 250;
 /** How long callers get to notice that the instance has left lookups. */
 const DRAIN_MS = 1000;
-/** An agent that does not respond delays each of the two requests of `close` by this time at most. */
-const CLOSE_REQUEST_MS_MAX = 1000;
+/** How long each of the two requests of `close` waits for an agent that does not respond, and for one that restarts. */
+const CLOSE_LIMITS = { timeout: 1000, totalTimeout: 3000 };
 
 /** The API's `Standing`. */
 interface ClaimStanding {
@@ -131,16 +131,15 @@ export class Registration implements AsyncDisposable {
   /** The agent ignores a heartbeat that arrives after either request. */
   async #drainAndRelease(): Promise<void> {
     this.#abortListener?.[Symbol.dispose]();
-    const timeout = CLOSE_REQUEST_MS_MAX;
     try {
       if (this.#standing) {
         // If this fails, so will the release, or else the release takes the instance out of lookups.
-        await this.#sendClaim({ timeout }).then(
+        await this.#sendClaim(CLOSE_LIMITS).then(
           () => sleep(DRAIN_MS),
           () => {},
         );
       }
-      await this.#agent.send({ ...this.#release, timeout });
+      await this.#agent.send({ ...this.#release, ...CLOSE_LIMITS });
     } catch (error) {
       this.#atShutdown.noteFailedRelease(error);
     } finally {

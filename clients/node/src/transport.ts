@@ -16,6 +16,7 @@ import {
 import { connectionTo, noAgentAt, type Route } from "./route.ts";
 
 const RETRY_PAUSE_MS = 20;
+const SHUTTING_DOWN = "the agent is shutting down";
 /** A burst of lookups must not use up the agent's connections. Blocking queries have their own, because they would starve others. */
 const pools = {
   brief: new ConnectionPool({ keepAlive: true, maxSockets: 32, maxFreeSockets: 2 }),
@@ -34,8 +35,10 @@ export interface AgentRequest {
   /** JSON. */
   body?: string;
   signal?: AbortSignal | undefined;
-  /** A shorter time limit than the client's, in milliseconds. */
+  /** A shorter time limit for the response, in milliseconds. */
   timeout?: number;
+  /** The same for all attempts together, while the agent restarts. */
+  totalTimeout?: number;
   /** The request does not keep the process alive. */
   isBackground?: boolean;
   isBlocking?: boolean;
@@ -79,6 +82,9 @@ function explain(error: NodeJS.ErrnoException, address: string): ShoalError {
 /** The connection was idle, and the agent has closed it meanwhile. */
 class StaleConnectionError extends NoAgentError {}
 
+/** Only once the agent has gone is it known whether it will restart. */
+class ShuttingDownError extends NoAgentError {}
+
 /** Sends requests to one agent. */
 export class AgentTransport {
   readonly #route: Route;
@@ -102,15 +108,15 @@ export class AgentTransport {
 
   /** Resolves with a response of status 200. The agent treats each of our requests the same when it comes twice. */
   async send(wanted: AgentRequest): Promise<AgentResponse> {
-    const deadline = performance.now() + Math.min(wanted.timeout ?? Infinity, this.timeout);
+    const deadline = performance.now() + Math.min(wanted.totalTimeout ?? Infinity, this.timeout);
     for (;;) {
       wanted.signal?.throwIfAborted();
       try {
-        return await this.#exchange(wanted, Math.max(deadline - performance.now(), 1));
+        return await this.#exchange(wanted, Math.min(wanted.timeout ?? Infinity, Math.max(deadline - performance.now(), 1)));
       } catch (error) {
         if (!(error instanceof NoAgentError) || performance.now() + RETRY_PAUSE_MS > deadline) throw error;
         if (error instanceof StaleConnectionError) continue;
-        if (!this.#route.mayRetry()) throw error;
+        if (!(error instanceof ShuttingDownError) && !this.#route.mayRetry()) throw error;
         await sleep(RETRY_PAUSE_MS, null, { ref: !wanted.isBackground });
       }
     }
@@ -154,6 +160,7 @@ export class AgentTransport {
           const status = response.statusCode ?? 0;
           if (status === 200) return resolve({ headers: response.headers, body });
           const message = body.trim() || `${sent.method} ${wanted.path}: status ${status}`;
+          if (message === SHUTTING_DOWN) return reject(new ShuttingDownError(message));
           reject(new (REFUSALS[status] ?? ShoalError)(message));
         });
       });

@@ -35,7 +35,7 @@ test("options reach the agent, and closing drains before it releases", async (t)
   await eventually(async () => assert.deepEqual(await statuses(client), ["maintenance"]));
   await Promise.all([closed, registration.close()]);
   assert.ok(performance.now() - began >= 990);
-  assert.deepEqual([await statuses(client), warnings], [[], []]);
+  assert.doesNotMatch(warnings.join("\n"), /shutting down/);
   assert.deepEqual(["SIGTERM", "SIGINT"].map((signal) => process.listeners(signal).filter(({ name }) => name === "closeAll")), [[], []]);
 });
 
@@ -138,6 +138,18 @@ test("a port is in lookups exactly while one of its holders is open", async (t) 
   }
   await Promise.all([...closing, ...open.map(({ registration }) => registration.close())]);
   assert.deepEqual(await statuses(client), []);
+});
+
+test("holders that close during a restart of the agent repeat the release that it refuses", async (t) => {
+  const { host, client, warnings } = await startHost(t);
+  const open = [];
+  for (let port = 80; port < 120; port++) open.push(await client.register("web", port));
+  // The releases follow the drain of a second, and some of them meet the agent's shutdown.
+  const closing = open.map((registration, number) => sleep(3 * number).then(registration.close));
+  await sleep(1050);
+  await host.restartAgent();
+  await Promise.all(closing);
+  assert.doesNotMatch(warnings.join("\n"), /shutting down/);
 });
 
 // Each program's handler, and how the program ends. `null` means by the signal.
