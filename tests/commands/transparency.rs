@@ -138,6 +138,8 @@ impl Supervised {
         command.args(["-c", SUPERVISOR]).args(words).current_dir(place.path(""));
         command.stdin(Stdio::null()).stderr(Stdio::null());
         command.envs([("IGNORED", ""), ("PASSES", ""), ("HANDLED", ""), ("DETACHES", "")]);
+        // Otherwise only the wrapped command would have this variable.
+        command.env("SHOAL_SOCKET", place.path("inherited.sock"));
         Self { main: command.envs(variables.iter().cloned()).spawn().unwrap(), place }
     }
 

@@ -14,7 +14,7 @@ use shoal::serve::suggest::did_you_mean;
 use shoal_protocol::model::CatalogState;
 use shoal_types::api::{HistoryEntry, RoutingRow, StatusReport};
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -229,8 +229,9 @@ async fn describe_lookups(
                 "lookups {verb} {service} on {node}{zone} at {address}:{port} ({status}{why})"
             ))
         ));
-        if *node == host.name && *address == host.ip.to_string() && *port != 0 {
-            lines.extend(closed_port(host, stack, *port).map(|hint| format!("    {hint}")));
+        let is_own = *node == host.name && *address == host.ip.to_string() && *port != 0;
+        if is_own && closed_port(host, stack, *port).is_some() {
+            lines.push(format!("    {}", binding_hint(stack, Ipv4Addr::LOCALHOST.into())));
         }
     }
     lines.extend(lines.is_empty().then(|| "  lookups find no service".to_owned()));
@@ -246,16 +247,15 @@ pub(super) fn closed_port(host: &HostDescription, stack: Option<&NetworkStack>, 
     if listeners.iter().any(|socket| socket.serves(host.ip.into())) {
         return None;
     }
+    let local =
+        listeners.iter().find(|socket| socket.serves(Ipv4Addr::LOCALHOST.into()) || socket.address.is_ipv6());
+    Some(local.map_or_else(
+        || "nothing listens there".to_owned(),
+        |socket| binding_hint(stack, socket.address.ip()),
+    ))
+}
+
+fn binding_hint(stack: Option<&NetworkStack>, bound: IpAddr) -> String {
     let address = if stack.is_some() { "0.0.0.0" } else { "$SANDBOX_IP" };
-    Some(
-        match listeners
-            .iter()
-            .find(|socket| socket.serves(Ipv4Addr::LOCALHOST.into()) || socket.address.is_ipv6())
-        {
-            Some(socket) => {
-                format!("nothing listens there: a server must bind {address}, not {}", socket.address.ip())
-            }
-            None => "nothing listens there".to_owned(),
-        },
-    )
+    format!("nothing listens there: a server must bind {address}, not {bound}")
 }
