@@ -35,7 +35,7 @@ test("options reach the agent, and closing drains before it releases", async (t)
   await eventually(async () => assert.deepEqual(await statuses(client), ["maintenance"]));
   await Promise.all([closed, registration.close()]);
   assert.ok(performance.now() - began >= 990);
-  assert.doesNotMatch(warnings.join("\n"), /shutting down/);
+  assert.deepEqual([await statuses(client), warnings], [[], []]);
   assert.deepEqual(["SIGTERM", "SIGINT"].map((signal) => process.listeners(signal).filter(({ name }) => name === "closeAll")), [[], []]);
 });
 
