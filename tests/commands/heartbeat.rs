@@ -130,6 +130,37 @@ fn default_drain_lasts_only_while_another_instance_takes_the_traffic() {
 }
 
 #[test]
+fn nested_commands_drain_together() {
+    let place = Place::new();
+    let agent = place.start("one", &["--enable-script-checks"]);
+    let mut command = Command::new("env");
+    for name in ["api", "web"] {
+        agent.put(
+            "/v1/agent/service/register",
+            &format!(r#"{{"Name": "{name}", "ID": "{name}-2", "Port": 10}}"#),
+        );
+        command.arg(shoal().get_program()).args([
+            "run",
+            name,
+            "--id",
+            name,
+            "--port=9",
+            "--check-script=true",
+        ]);
+        command.arg("--socket").arg(agent.socket()).arg("--");
+    }
+    let mut running = Running::start(command.args(["sleep", "600"]));
+    agent.get_until("/v1/shoal/resolve/web", |found| found[1].is_object());
+
+    running.signal(Signal::SIGTERM);
+
+    agent.get_until(CHECKS, |checks| checks.get(MAINTENANCE).is_some());
+    let log = agent.get(CHECKS).json();
+    assert!(log.get("_service_maintenance:api").is_some(), "{log}");
+    assert_eq!(running.code(), Some(128 + 15));
+}
+
+#[test]
 fn command_can_read_from_the_terminal() {
     let place = Place::new();
     let agent = place.start("one", &[]);

@@ -135,6 +135,48 @@ fn define(place: &Place, port: u16, tag: &str) {
     fs::write(place.path("web.toml"), text + "[[service.checks]]\nttl = \"3s\"\n").expect("is written");
 }
 
+#[test]
+fn successor_that_starts_during_the_default_drain_gets_the_port() {
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    agent.put("/v1/agent/service/register", r#"{"Name": "web", "ID": "other", "Port": 10}"#);
+    let [port] = free_ports();
+    let start = || {
+        let mut server = HeldServer::start(ClientKind::Command, &place, port, &["--port", &port.to_string()]);
+        server.open_port();
+        server
+    };
+    let has_phase = |phase: &str| {
+        agent.get_until(HOLDERS, |held| {
+            held[0]["Holders"].as_array().is_some_and(|holders| holders.iter().all(|it| it["Phase"] == phase))
+        });
+    };
+    let mut old = start();
+    has_phase("ready");
+    old.process.signal(Signal::SIGTERM);
+    has_phase("draining");
+
+    let _new = start();
+
+    old.process.code();
+    has_phase("ready");
+    agent.get_until(PASSING, |found| found.as_array().is_some_and(|found| found.len() == 2));
+}
+
+#[test]
+fn registration_warns_if_a_holder_overrides_its_weight() {
+    for (flags, is_overridden) in [(&["--tag=v2"][..], false), (&["--weight=19"], true)] {
+        let place = Place::new();
+        let agent = place.start("one", &[]);
+        let _server = HeldServer::start(ClientKind::Command, &place, 0, flags);
+        agent.get_until(HOLDERS, |held| held[0].is_object());
+
+        let done = run(&place, &["register", "web", "--weight=3"]);
+
+        assert_eq!(done.err.contains("web keeps the weight 19"), is_overridden, "{}", done.err);
+    }
+}
+
 fn holders_of(agent: &Agent) -> Vec<Value> {
     agent.get(HOLDERS).json()[0]["Holders"].as_array().cloned().unwrap_or_default()
 }

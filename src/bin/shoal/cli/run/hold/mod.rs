@@ -4,6 +4,7 @@
 //! come: [`readiness`] finds out when it can serve.
 
 mod port;
+mod predecessor;
 mod readiness;
 mod substitutes;
 
@@ -16,8 +17,8 @@ use nix::sys::signal::Signal;
 pub(in crate::cli) use port::is_served_by;
 use readiness::Readiness;
 use shoal::client::{
-    Address, ClaimPhase, ClaimTerms, Claimant, Client, Error, ListenerOwner, Service, default_socket_path,
-    format_duration,
+    Address, ClaimPhase, ClaimStanding, ClaimTerms, Claimant, Client, Error, ListenerOwner, Service,
+    default_socket_path, format_duration,
 };
 use shoal_protocol::model::phrases::NOT_SAVED;
 use std::convert::Infallible;
@@ -35,6 +36,8 @@ const TTL: Duration = Duration::from_secs(10);
 const DRAIN_CALL_MAX: Duration = Duration::from_secs(3);
 /// The longest drain without `--drain`. It covers a rendered file's reload, and leaves 7 s of Docker's stop timeout.
 const DEFAULT_DRAIN_MAX: Duration = Duration::from_secs(3);
+/// The longest wait for a predecessor's port: its default drain, and a second to stop.
+const PREDECESSOR_MAX: Duration = DEFAULT_DRAIN_MAX.saturating_add(Duration::from_secs(1));
 /// Time limit for the first registration, so that an agent that waits for its disk does not delay the command.
 const REGISTER_MAX: Duration = Duration::from_secs(5);
 
@@ -104,6 +107,11 @@ impl Hold {
             output.note(format_args!("{} is not registered yet: {why}; retrying", hold.claimant.id()));
         } else if !output.is_quiet() {
             print_warning(&hold.client, output);
+        }
+        if args.drain.is_none()
+            && let Some(ClaimStanding { port: port @ 1.., .. }) = hold.claimant.standing()
+        {
+            timeout(PREDECESSOR_MAX, predecessor::until_gone(&hold.client, port)).await.ok();
         }
         Ok(hold)
     }
