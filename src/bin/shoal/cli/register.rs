@@ -76,6 +76,7 @@ pub(super) async fn register(args: Register, output: &mut Output<'_>) -> Result<
     let place = AddressArgument::of(&definition);
     let starts_passing = args.check_ttl.is_some() && !definition.single_writer;
     let awaits_heartbeat = args.check_ttl.is_some() && !starts_passing && args.status.is_none();
+    let weight = definition.weight;
     let mut service = definition.service(&args.name);
     if let Some(ttl) = args.check_ttl {
         service = service.ttl(ttl);
@@ -90,6 +91,9 @@ pub(super) async fn register(args: Register, output: &mut Output<'_>) -> Result<
     place.print_notes(registration.id(), &args.name, known.as_ref(), output);
     if !output.is_quiet() {
         print_warning(&client, output);
+        if let (Some(wanted), Some(_)) = (weight, &known) {
+            warn_of_overridden_weight(&client, registration.id(), wanted, output).await;
+        }
         if awaits_heartbeat && known.is_none() {
             output.note(format!("a single writer is critical until `shoal heartbeat {}`", registration.id()));
         }
@@ -102,6 +106,20 @@ pub(super) async fn register(args: Register, output: &mut Output<'_>) -> Result<
         output.line(registration.id())?;
     }
     Ok(Exit::Done)
+}
+
+/// What a holder sets overrides the definition.
+async fn warn_of_overridden_weight(client: &Client, id: &str, wanted: u16, output: &mut Output<'_>) {
+    let services = client.local_services().await.unwrap_or_default();
+    if let Some(instance) = services.get(id)
+        && instance.weights.passing != u32::from(wanted)
+    {
+        output.error(format_args!(
+            "warning: {id} keeps the weight {}, because its `shoal run` or application has set that; restart it with the weight \
+             {wanted}, or without one",
+            instance.weights.passing
+        ));
+    }
 }
 
 /// A read that only improves a message. A caller may have the right to register without the right to read.
