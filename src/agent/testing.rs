@@ -58,6 +58,16 @@ struct Record {
     resumed_from: Vec<Option<String>>,
     /// The status that replaces the response to each claim.
     claim_status: Option<u16>,
+    /// How many of the next releases are refused as by an agent that stops.
+    refused_releases: u32,
+}
+
+impl Record {
+    fn refuses_release(&mut self) -> bool {
+        let count = self.refused_releases;
+        self.refused_releases = count.saturating_sub(1);
+        count > 0
+    }
 }
 
 /// The API with a record of its requests.
@@ -92,6 +102,12 @@ impl Recorder {
             (Some(script), _) => Ok(script.response()),
             (None, Some(status)) if asked.starts_with("PUT /v1/shoal/holders/") => {
                 Ok(Response::builder().status(status).body(Body::empty()).expect("a valid status"))
+            }
+            (None, _)
+                if asked.starts_with("DELETE /v1/shoal/holders/") && self.record().refuses_release() =>
+            {
+                let message = crate::node::RequestError::ShuttingDown.to_string();
+                Ok(Response::builder().status(503).body(Body::from(message)).expect("a valid status"))
             }
             (None, _) => self.api.answer(request).await,
         };
@@ -201,6 +217,11 @@ impl TestAgent {
     /// Responds to claims with this status and no body, or with `None` lets the API respond again.
     pub fn set_claim_status(&self, status: Option<u16>) {
         self.record.lock().expect("not poisoned").claim_status = status;
+    }
+
+    /// Refuses the next releases of holders, as an agent does that stops before it has saved them.
+    pub fn refuse_releases(&self, count: u32) {
+        self.record.lock().expect("not poisoned").refused_releases = count;
     }
 
     /// Replaces the next event streams by these scripts.

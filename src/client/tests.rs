@@ -151,6 +151,15 @@ async fn client_waits_once_for_an_agent_that_has_answered() {
 }
 
 #[tokio::test]
+async fn release_that_a_stopping_agent_refuses_is_repeated() {
+    let agent = TestAgent::start();
+    let kept = client(&agent).keep_alive(web()).await.expect("registers");
+    agent.refuse_releases(3);
+    kept.close().await.expect("the fourth try succeeds");
+    assert_eq!(agent.local().services.len(), 0);
+}
+
+#[tokio::test]
 async fn agent_that_does_not_answer_delays_close_by_two_seconds() {
     let agent = TestAgent::start();
     let kept = client(&agent).keep_alive(web()).await.expect("registers");

@@ -73,9 +73,11 @@ def claim_statuses(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[int]]:
     class Handler(BaseHTTPRequestHandler):
         def do_PUT(self) -> None:
             self.rfile.read(int(self.headers.get("Content-Length", 0)))
-            self.send_response_only(statuses.pop(0) if statuses else 200)
+            status = statuses.pop(0) if statuses else 200
+            self.send_response_only(status)
             self.end_headers()
-            self.wfile.write(b'{"Receipt": {"ID": "web", "Dismissed": null}, "Maintenance": null}')
+            standing = b'{"Receipt": {"ID": "web", "Dismissed": null}, "Maintenance": null}'
+            self.wfile.write(b"the agent is shutting down\n" if status == 503 else standing)
 
         def do_DELETE(self) -> None:
             self.do_PUT()
@@ -103,6 +105,14 @@ def test_registration_logs_a_404_once_even_after_an_outage_and_keeps_claiming(
     with shoal.register("web", ttl=1):
         until(lambda: "succeed again" in caplog.text)
     assert [NO_CLAIMS in message for message in caplog.messages] == [False, True, False]
+
+
+def test_release_that_a_stopping_agent_refuses_is_repeated(
+    claim_statuses: list[int], caplog: pytest.LogCaptureFixture
+) -> None:
+    with shoal.register("web", ttl=600):
+        claim_statuses.extend([503, 503, 503, 200])
+    assert (claim_statuses, [text for text in caplog.messages if "cannot deregister" in text]) == ([], [])
 
 
 @pytest.mark.usefixtures("host")

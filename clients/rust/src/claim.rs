@@ -20,6 +20,10 @@ use tokio::sync::Notify;
 const HEARTBEATS_PER_TTL: u32 = 3;
 /// Maximum pause after a failed heartbeat, so that the holder notices a restarted agent soon.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The response of an agent that stops before it has saved a change.
+const SHUTTING_DOWN: &str = "the agent is shutting down";
+const SHUTDOWN_PAUSE: Duration = Duration::from_millis(20);
+const SHUTDOWN_TRIES: u32 = 50;
 
 /// What a holder asks for.
 #[derive(Debug, Clone)]
@@ -225,6 +229,21 @@ impl Claimant {
         Ok(())
     }
 
+    /// No heartbeat follows a release, so one that a stopping agent refuses is repeated. Once that agent has gone, the transport waits
+    /// for its restart.
+    async fn delete(&self, path: &str) -> Result<(), Error> {
+        let mut tries = 1;
+        loop {
+            match self.exchange(Method::DELETE, path, Bytes::new()).await {
+                Err(Error::Api { message, .. }) if message == SHUTTING_DOWN && tries < SHUTDOWN_TRIES => {
+                    tries += 1;
+                }
+                result => return result.map(drop),
+            }
+            tokio::time::sleep(SHUTDOWN_PAUSE).await;
+        }
+    }
+
     /// An agent accepts any holder's number, so a 404 means that the server lacks the route.
     async fn exchange(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, Error> {
         match self.client.exchange(method, path, body).await {
@@ -279,7 +298,7 @@ impl Claimant {
 
     /// Ends the claim. The instance falls back to an earlier holder or to its definition, or is deregistered.
     pub async fn release(&self) -> Result<(), Error> {
-        self.exchange(Method::DELETE, &self.path, Bytes::new()).await.map(drop)
+        self.delete(&self.path).await
     }
 
     /// Like [`Self::release_because`], for a process that has failed.
@@ -295,13 +314,13 @@ impl Claimant {
             Some((None, None)) | None => String::new(),
         };
         let path = format!("{}?crashed=true{cause}&reason={}", self.path, super::calls::encode(reason));
-        self.exchange(Method::DELETE, &path, Bytes::new()).await.map(drop)
+        self.delete(&path).await
     }
 
     /// Like [`Self::release`], with a reason for the agent's history.
     pub async fn release_because(&self, reason: &str) -> Result<(), Error> {
         let path = format!("{}?reason={}", self.path, super::calls::encode(reason));
-        self.exchange(Method::DELETE, &path, Bytes::new()).await.map(drop)
+        self.delete(&path).await
     }
 }
 

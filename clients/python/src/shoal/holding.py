@@ -6,6 +6,7 @@ import json
 import logging
 import os
 import secrets
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from http.client import HTTPResponse
@@ -14,6 +15,9 @@ from shoal.errors import Error, InvalidArgumentError, UnknownServiceError
 from shoal.transport import Agent, ConflictError, as_json
 
 _log = logging.getLogger("shoal")
+_SHUTTING_DOWN = "the agent is shutting down"
+_SHUTDOWN_PAUSE = 0.02
+_SHUTDOWN_TRIES = 50
 
 
 class NoClaimsError(Error):
@@ -53,8 +57,15 @@ class Claim:
 
     def release(self) -> None:
         """End the claim. The instance falls back to an earlier holder or to its definition, or is deregistered."""
-        with self._open("DELETE"):
-            pass
+        # A stopping agent refuses what it has not saved yet. Once it has gone, the transport waits for its restart.
+        for tries_left in reversed(range(_SHUTDOWN_TRIES)):
+            try:
+                with self._open("DELETE"):
+                    return
+            except Error as error:
+                if str(error) != _SHUTTING_DOWN or not tries_left:
+                    raise
+            time.sleep(_SHUTDOWN_PAUSE)
 
     @contextmanager
     def _open(self, method: str, body: str | None = None) -> Iterator[HTTPResponse]:
