@@ -233,6 +233,26 @@ fn former_writer_loses_its_connections_but_not_for_a_failing_check_alone() {
 }
 
 #[test]
+fn writer_whose_agent_has_left_keeps_its_connections_until_it_is_drained() {
+    let (place, agent) = start();
+    let writers_place = Place::new();
+    let mut writers_agent = writers_place.start("n2", &["--join", &agent.gossip()]);
+    register(&writers_agent, 'a', serve('a'), json!({"SingleWriter": true}));
+    let proxy = Proxy::start(&place, &agent, &[]);
+    let open = proxy.connect_to('a');
+    writers_agent.signal(Signal::SIGTERM);
+    writers_agent.exit_code(PATIENCE);
+    agent.put("/v1/shoal/drains/n2?force&service=other", "");
+    poll(PATIENCE, || ask(&proxy.connect()).err()).expect("there is no writer");
+    assert_eq!(ask(&open), Ok('a'));
+
+    agent.put("/v1/shoal/drains/n2?force", "");
+
+    assert_is_reset(&open);
+    proxy.log_with("is in maintenance");
+}
+
+#[test]
 fn writer_gets_no_new_connection_while_the_agent_is_frozen() {
     let (place, agent) = start();
     register(&agent, 'a', serve('a'), json!({"SingleWriter": true}));

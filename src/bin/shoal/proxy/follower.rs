@@ -2,6 +2,7 @@
 
 use super::forwarder::{ForwarderInput, ForwarderInputs};
 use super::hangs::HungNodes;
+use super::last_writer::LastWriter;
 use super::listener::is_of_this_host;
 use super::log::ProxyLog;
 use super::routes::{ServiceRoutes, WriterRole};
@@ -41,6 +42,7 @@ pub(crate) struct ServiceFollower {
     index: u64,
     routes: ServiceRoutes,
     hung: HungNodes,
+    last_writer: LastWriter,
     /// The instances with and without the wanted tags, each with the wanted port.
     instances: Vec<RankedInstance>,
     /// Why the proxy forwards nothing although the agent responds.
@@ -58,6 +60,7 @@ impl ServiceFollower {
             index: 0,
             routes,
             hung: HungNodes::default(),
+            last_writer: LastWriter::default(),
             instances: Vec::new(),
             obstacle: None,
         }
@@ -135,12 +138,15 @@ impl ServiceFollower {
         let wait = if self.routes.writer == WriterRole::NotApplicable { WAIT_MAX } else { WRITER_WAIT_MAX };
         let (selected, index) = self.ask((self.index, wait), &self.service.tags).await?;
         if index == self.index {
-            return Ok(false);
+            // The drain of an absent instance changes no index, but a writer's queries return every second.
+            let drained = self.last_writer.drained_in_absence(&self.instances, &self.client).await;
+            return Ok(drained.is_some_and(|peer| self.routes.note_drained(peer)));
         }
         let all =
             if self.service.tags.is_empty() { selected.clone() } else { self.ask((0, wait), &[]).await?.0 };
         self.hung.update(&selected, &self.client).await;
         let routes = self.routes.next(&selected, &all, &self.hung);
+        self.last_writer.update(&routes.writer, &all);
         self.obstacle = self.find_obstacle(&routes, &all);
         self.routes = if let Some(obstacle) = &self.obstacle { routes.closed(obstacle) } else { routes };
         (self.index, self.instances) = (index, all);

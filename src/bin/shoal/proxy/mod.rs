@@ -15,6 +15,7 @@ mod errands;
 mod follower;
 mod forwarder;
 mod hangs;
+mod last_writer;
 mod link;
 mod listener;
 mod log;

@@ -19,7 +19,7 @@ impl PeerAddress {
         Self { host: endpoint.address.clone(), port: endpoint.port }
     }
 
-    fn of_instance(ranked: &RankedInstance) -> Self {
+    pub(super) fn of_instance(ranked: &RankedInstance) -> Self {
         Self { host: ranked.instance.address().to_owned(), port: ranked.instance.service.port }
     }
 }
@@ -144,6 +144,11 @@ impl ServiceRoutes {
     /// The same verdicts, but no instance to connect to.
     pub(super) fn closed(self, why: &str) -> Self {
         Self { balancer: self.balancer.with_instances(&[]), why_empty: why.to_owned(), ..self }
+    }
+
+    /// Returns whether that is news.
+    pub(super) fn note_drained(&mut self, peer: PeerAddress) -> bool {
+        self.standings.insert(peer, PeerStanding::Drained) != Some(PeerStanding::Drained)
     }
 
     pub(super) fn standing_of(&self, peer: &PeerAddress) -> PeerStanding {
