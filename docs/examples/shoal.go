@@ -171,7 +171,8 @@ func predecessor(id string) (plain, killed bool) {
 		ID      string
 		Holders []struct{ PID int }
 	}
-	_, err := api(context.Background(), "GET", "agent/health/service/id/"+url.PathEscape(id), nil, nil)
+	var health struct{ Checks []struct{ Type string } }
+	_, err := api(context.Background(), "GET", "agent/health/service/id/"+url.PathEscape(id), nil, &health)
 	if err == nil {
 		_, err = api(context.Background(), "GET", "shoal/holders", nil, &held)
 	}
@@ -180,12 +181,25 @@ func predecessor(id string) (plain, killed bool) {
 			killed = true
 			for _, holder := range instance.Holders {
 				// A restarted container reuses its process IDs.
-				killed = killed && (holder.PID == os.Getpid() || syscall.Kill(holder.PID, 0) == syscall.ESRCH)
+				killed = killed && (holder.PID == os.Getpid() || isGone(holder.PID))
 			}
 			return false, killed
 		}
 	}
-	return err == nil, false
+	for _, check := range health.Checks {
+		plain = plain || (err == nil && check.Type == "ttl")
+	}
+	return plain, false
+}
+
+// isGone does without syscall.Kill, which would not compile on Windows.
+func isGone(pid int) bool {
+	process, err := os.FindProcess(pid)
+	if err != nil {
+		return false
+	}
+	defer process.Release()
+	return errors.Is(process.Signal(syscall.Signal(0)), os.ErrProcessDone)
 }
 
 // standing is the agent's response to a claim.

@@ -217,6 +217,13 @@ def test_operators_drain_survives_a_restart(sandbox, start):
     assert "cart-8080 is in maintenance" in second.finish()
 
 
+def test_process_holds_an_instance_that_was_registered_for_it(sandbox, start):
+    agent = start_system_agent(sandbox)
+    agent.put("/v1/agent/service/register", {"ID": "cart-8080", "Name": "cart", "Port": 8080})
+    start()
+    assert agent.instances("cart") == CART
+
+
 def test_deregistered_instance_stays_away_until_a_new_process_registers(sandbox, start):
     agent = start_system_agent(sandbox)
     log = start().process.stderr
