@@ -9,6 +9,8 @@ import pytest
 
 from system.harness import ROOT, Page, programs
 
+from .shop import SHOP
+
 NETWORK_FAULTS = {"power-off", "hang", "partition", "cut"}
 PAYMENT = "shoal run payment --port 80 -- python -S replica.py"
 # Keeps one connection to one replica, like most clients of databases.
@@ -180,9 +182,9 @@ def test_only_faults_that_close_no_connection_take_the_sticky_client_down(user):
 def test_examples_of_the_manual_raise_no_alarm(user, example):
     shutil.copytree(ROOT / "docs/examples", user.home, dirs_exist_ok=True, copy_function=shutil.copy)
     user.home.chmod(0o755)
-    for page, name in ("docs/reference/sandbox.md", "shop.py"), ("clients/node/README.md", "cart.ts"):
-        text = (ROOT / page).read_text()
-        (user.home / name).write_text(re.search(rf"\n((?:#|//) {name}\n.*?)```", text, re.DOTALL)[1])
+    (user.home / "shop.py").write_text(SHOP)
+    node_page = (ROOT / "clients/node/README.md").read_text()
+    (user.home / "cart.ts").write_text(re.search(r"\n(// cart.ts\n.*?)```", node_page, re.DOTALL)[1])
     (location,) = Page.read("docs/rendering.md").section("Timeouts for nginx", level=3).blocks("nginx")
     (user.home / "nginx.sh").write_text(NGINX.format(location=location))
     (user.home / "haproxy.sh").write_text(HAPROXY)
