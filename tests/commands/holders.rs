@@ -498,7 +498,7 @@ fn maintenance_by_name_covers_generated_ids_and_outlasts_their_holders() {
 
     let green = start(green_port);
     blue.stop();
-    assert_eq!(maintenance(&["on"]), format!("web-{green_port} is in maintenance\n"));
+    assert_eq!(maintenance(&["on", "--all-instances"]), format!("web-{green_port} is in maintenance\n"));
     assert_eq!(ports(&agent), [0; 0]);
     green.stop();
 }

@@ -76,8 +76,9 @@ def test_list_finds_a_drain_by_name_and_by_id(pair, drained_as, asked_as):
     poll("the peer has the drain", lambda: drained(target))
 
     assert "lossy" in shoal(issuer, f"maintenance --node db-1 --service {asked_as}")
-    assert "lossy" in shoal(target, f"maintenance --service {asked_as}")
-    assert "cache-a is still excluded" in shoal(target, f"maintenance off --service {asked_as}", status=1)
+    assert "lossy" in shoal(target, f"maintenance --service {asked_as} --all-instances")
+    off = f"maintenance off --service {asked_as} --all-instances"
+    assert "cache-a is still excluded" in shoal(target, off, status=1)
 
 
 @pytest.mark.parametrize("node", ["db-1", "absent"])

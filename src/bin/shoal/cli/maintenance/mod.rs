@@ -30,8 +30,8 @@ const IN_CONSUL: &str = " (at Consul's agent)";
     With --node, the whole cluster keeps the host out of lookups, even if it is down, until\n\
     `off --node`. Such a remote drain needs root or the agent's user. While it lasts, a plain `off` exits\n\
     with status 1.\n\n\
-    Without --node, a service's name selects the instances that this host has now. A remote drain also\n\
-    covers later instances, and always acts as with --all-instances.\n\n\
+    --all-instances selects the instances that this host has now. A remote drain also covers later\n\
+    instances, and always acts as with --all-instances.\n\n\
     JSON fields when listing: id (null for the whole node), reason, and for a remote drain also node,\n\
     by and since_unix_ms. Other hosts are in the list with --node or --all.")]
 pub(crate) struct Maintenance {
@@ -51,11 +51,11 @@ pub(crate) struct Maintenance {
     #[arg(long, conflicts_with_all = ["state", "node"])]
     all: bool,
 
-    /// Apply only to the host's instances of this service, or to the instance with this ID [default: the whole node]
-    #[arg(long, value_name = "NAME|ID")]
+    /// Apply only to the instance with this ID; with --all-instances or --node, also a service's name [default: the whole node]
+    #[arg(long, value_name = "ID")]
     service: Option<String>,
 
-    /// Apply to all instances of the service, even if its name is also the ID of one of them
+    /// Apply to all of the host's instances of the service that --service names
     #[arg(long, requires = "service")]
     all_instances: bool,
 
@@ -108,6 +108,12 @@ pub(super) async fn maintenance(args: Maintenance, output: &mut Output<'_>) -> R
     let target = MaintenanceScope::local(&client, word, args.all_instances).await?;
     for id in target.ids() {
         match client.service_maintenance(id, on, &args.reason).await {
+            Err(error) if error.is_unknown() && target.is_only_a_name() => {
+                return Err(CliFailure::no(format!(
+                    "{id:?} is a service, not an instance: expected one of {}, or --all-instances",
+                    target.siblings.join(", ")
+                )));
+            }
             Err(error) if error.is_unknown() => return Err(unknown_instance(&client, id, true).await?),
             done => done?,
         }
@@ -173,7 +179,16 @@ async fn report_end(
 async fn list(args: &Maintenance, client: &Client, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let target = match (&args.service, &args.node) {
         (Some(word), Some(node)) => Some(MaintenanceScope::on_node(client, word, node.as_str()).await?),
-        (Some(word), None) => Some(MaintenanceScope::local(client, word, args.all_instances).await?),
+        (Some(word), None) => {
+            let target = MaintenanceScope::local(client, word, args.all_instances).await?;
+            if target.is_only_a_name() {
+                output.note(format_args!(
+                    "{word} is a service, not an instance; add --all-instances to include {}",
+                    target.siblings.join(", ")
+                ));
+            }
+            Some(target)
+        }
         (None, _) => None,
     };
     let mut rows = if args.node.is_none() { in_maintenance(client).await? } else { Vec::new() };

@@ -2,9 +2,9 @@
 //!
 //! The command does this itself, because Consul's endpoint for maintenance takes only an ID.
 //!
-//! One word can be both, as when `shoal run` has given two instances the IDs `web` and `web-8081`. On the local host it then
-//! means the one instance, unless `--all-instances` is set. Otherwise a script that restarts the instances one at a time
-//! would drain them all at once, and local maintenance has no guard for a service's last instance.
+//! One word can be both, as when `shoal run` has given two instances the IDs `web` and `web-8081`. A local change therefore takes it as
+//! an ID, unless `--all-instances` is set. Falling back on the name would drain `web-8081` exactly when `web` has crashed, and local
+//! maintenance has no guard for a service's last instance.
 
 use crate::cli::register::unless_forbidden;
 use serde::Deserialize;
@@ -22,7 +22,7 @@ pub(super) struct MaintenanceScope {
     pub(super) word: String,
     /// The service names of the selected instances, by ID.
     selected: BTreeMap<String, String>,
-    /// IDs of the instances of the service `word` that are not selected, because `word` is also an ID.
+    /// IDs of the instances of the service `word` that are not selected, because `word` counts as an ID.
     pub(super) siblings: Vec<String>,
 }
 
@@ -59,12 +59,10 @@ impl MaintenanceScope {
         let by_id = instances.remove(word).or_else(|| instances.remove(&format!("{COPY_PREFIX}{word}")));
         instances.retain(|_, name| is_same_name(name, word));
         let mut siblings = Vec::new();
-        if let Some(name) = by_id {
-            if !all_instances {
-                siblings.extend(std::mem::take(&mut instances).into_keys());
-            }
-            instances.insert(word.to_owned(), name);
+        if !all_instances {
+            siblings.extend(std::mem::take(&mut instances).into_keys());
         }
+        instances.extend(by_id.map(|name| (word.to_owned(), name)));
         Self { word: word.to_owned(), selected: instances, siblings }
     }
 
@@ -75,6 +73,11 @@ impl MaintenanceScope {
         } else {
             self.selected.keys().map(String::as_str).collect()
         }
+    }
+
+    /// Whether the word selects nothing, but would with `--all-instances`.
+    pub(super) fn is_only_a_name(&self) -> bool {
+        self.selected.is_empty() && !self.siblings.is_empty()
     }
 
     /// Whether the instance is selected. A copy's maintenance is listed under the ID of its original.

@@ -24,13 +24,13 @@ fn name_selects_all_local_instances_of_the_service_in_any_case() {
     let agent = agent_with(&[("a", "web"), ("b", "Web"), ("db", "db"), ("web-x", "other")]);
     answer(&agent, &["maintenance", "on", "--service", "db"]);
 
-    let said = answer(&agent, &["maintenance", "on", "--service", "WEB"]);
+    let said = answer(&agent, &["maintenance", "on", "--service", "WEB", "--all-instances"]);
     assert_eq!(said, "a is in maintenance\nb is in maintenance\n");
     assert_eq!(listed(&agent, &[]), ["a", "b", "db"]);
-    assert_eq!(listed(&agent, &["--service", "web"]), ["a", "b"]);
+    assert_eq!(listed(&agent, &["--service", "web", "--all-instances"]), ["a", "b"]);
     assert_eq!(listed(&agent, &["--service", "b"]), ["b"]);
 
-    let said = answer(&agent, &["maintenance", "off", "--service", "web"]);
+    let said = answer(&agent, &["maintenance", "off", "--service", "web", "--all-instances"]);
     assert_eq!(said, "a is out of maintenance\nb is out of maintenance\n");
     assert_eq!(listed(&agent, &[]), ["db"]);
 }
@@ -51,6 +51,20 @@ fn id_that_is_also_a_name_selects_one_instance_unless_all_are_asked_for() {
     let (_, _, note) = shoal(&agent, &["maintenance", "off", "--service", "web"]);
     assert!(note.contains("web-8081 stays in maintenance"), "{note}");
     assert_eq!(listed(&agent, &[]), ["web-8081"]);
+}
+
+#[test]
+fn id_of_an_instance_that_has_gone_does_not_select_its_siblings() {
+    let agent = agent_with(&[("web-8081", "web")]);
+    for state in ["on", "off"] {
+        let before = listed(&agent, &[]);
+
+        let (exit, err) = refused(&agent, &["maintenance", state, "--service", "web"]);
+
+        assert_eq!((exit, listed(&agent, &[])), (Exit::No, before));
+        assert!(err.contains("expected one of web-8081, or --all-instances"), "{err}");
+        answer(&agent, &["maintenance", "on", "--service", "web-8081"]);
+    }
 }
 
 #[test]

@@ -24,9 +24,9 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ),
     (
         "drain cordon maint disable pause",
-        "`shoal maintenance on` takes this host out of lookups, and `shoal maintenance on --service NAME` one of its services",
+        "`shoal maintenance on` takes this host out of lookups, and `shoal maintenance on --service ID` one instance",
     ),
-    ("undrain uncordon enable resume", "`shoal maintenance off [--service NAME]` ends maintenance"),
+    ("undrain uncordon enable resume", "`shoal maintenance off [--service ID]` ends maintenance"),
     (
         "events event follow subscribe changes",
         "`shoal watch` prints changes as they happen, and `shoal history` past ones",
@@ -183,7 +183,7 @@ pub(super) const FLAGS: &[(&str, &str, &str)] = &[
         "put the command last, after `--`: `shoal run web --port 8080 -- ./serve`",
     ),
     ("maintenance", "enable on disable off", "write `shoal maintenance on` or `shoal maintenance off`"),
-    ("maintenance", "id instance name", "use `--service NAME`"),
+    ("maintenance", "id instance name", "use `--service ID`"),
     (
         "maintenance leave stop reload monitor metrics info status",
         "node",
@@ -240,7 +240,7 @@ pub(super) const ARGUMENTS: &[(&str, &str)] = &[
     ("deregister", "give one ID at a time, and run the command on the instance's host"),
     (
         "maintenance",
-        "write `shoal maintenance on --service NAME` for a service or an instance, or `shoal maintenance on` on the host itself; add `--reason 'TEXT'` for a reason",
+        "write `shoal maintenance on --service ID` for an instance, or `shoal maintenance on` on the host itself; add `--reason 'TEXT'` for a reason",
     ),
     ("agent", "use `--config FILE` for a file, and `--join HOST` once for each other agent"),
     (
@@ -249,7 +249,7 @@ pub(super) const ARGUMENTS: &[(&str, &str)] = &[
     ),
     (
         "stop",
-        "this command stops the local agent; `shoal maintenance on --service NAME` takes a service on this host out of lookups",
+        "this command stops the local agent; `shoal maintenance on --service ID` takes an instance out of lookups",
     ),
     ("reload", "the agent reads the files that it was started with, so omit the argument"),
     ("members", "use `--status STATUS` to filter, or `shoal doctor --node NODE` to examine a node"),
