@@ -6,7 +6,9 @@
 //! If an instance's checks pass without a listener, a firewall rule probably forwards its port, and a later listener may belong to
 //! another program. Such a listener counts only once it has lasted. It cannot be ignored for good, because some servers open their
 //! administrative port first. Nor may passing checks overrule the watch, because a TTL check outlasts its server.
-//! Heartbeats alone say nothing about ports, and many applications register just before they listen, so those get a few seconds.
+//!
+//! That wait is cheap only if a check connects to the server, because that check notices its death. Heartbeats and scripts can pass
+//! while the server is still starting, and after it has died, so they suggest forwarding only once no start could take that long.
 
 use super::refusal::{AdvertisedAddress, ConnectionResult, RefusalOutcome, RefusalTest};
 use super::{ListenerVerdict, LocalRegistrations, READ_EVERY};
@@ -31,8 +33,8 @@ const LAST_PRIMARY_GRACE: Duration = Duration::from_secs(5);
 const CONFIRM_EVERY: Duration = Duration::from_secs(10);
 /// A listener on a port that may be forwarded counts after this time, or after as long as the checks had passed without one.
 const LATE_LISTENER_MIN: Duration = Duration::from_secs(60);
-/// Unless the agent runs a check, a listener that appears this soon after the checks began to pass is the server's own.
-const START_UP_MAX: Duration = Duration::from_secs(10);
+/// Unless a check connects to the server, a listener that appears this soon after the checks began to pass is the server's own.
+const START_UP_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ListenerState {
@@ -70,10 +72,10 @@ struct MissingListener {
 struct WatchedInstance {
     service: Arc<ServiceRecord>,
     address: AdvertisedAddress,
-    /// It has checks, and none is critical.
+    /// It has checks, and all pass. A warning does not count, because many scripts report a dead server that way.
     is_passing: bool,
-    /// The agent runs a check for it.
-    has_active_check: bool,
+    /// One of its checks connects to a server.
+    has_network_check: bool,
     state: ListenerState,
 }
 
@@ -96,7 +98,7 @@ impl WatchedInstance {
                 ListenerState::MaybeForwarded { passed_for, free_at: now }
             }
             ListenerState::MaybeForwarded { passed_for, free_at }
-                if (self.has_active_check || passed_for >= START_UP_MAX)
+                if (self.has_network_check || passed_for >= START_UP_MAX)
                     && now.since(free_at) < passed_for.max(LATE_LISTENER_MIN) =>
             {
                 return;
@@ -235,10 +237,10 @@ impl WatchedInstances {
                 service: Arc::clone(service),
                 address,
                 is_passing: is_passing(service, local),
-                has_active_check: local
+                has_network_check: local
                     .checks
                     .of(Some(&service.id))
-                    .any(|check| matches!(check.definition.kind, CheckKind::ActiveCheck(_))),
+                    .any(|check| is_network_check(&check.definition.kind)),
                 state: known.as_ref().map_or(ListenerState::Unseen, |known| known.state),
             };
             // The agent drops the check of an instance that was removed, even if it has come back since.
@@ -372,7 +374,11 @@ impl WatchedInstances {
 fn is_passing(service: &ServiceRecord, local: &LocalState) -> bool {
     let checks = local.checks.of(Some(&service.id));
     let mut checks = checks.filter(|check| check.definition.kind != CheckKind::Maintenance).peekable();
-    checks.peek().is_some() && checks.all(|check| check.status != CheckStatus::Critical)
+    checks.peek().is_some() && checks.all(|check| check.status == CheckStatus::Passing)
+}
+
+fn is_network_check(kind: &CheckKind) -> bool {
+    matches!(kind, CheckKind::ActiveCheck(check) if !matches!(check.target, CheckTarget::Script { .. }))
 }
 
 /// Whether the instance serves TCP, and has not asked for patience with its failures.

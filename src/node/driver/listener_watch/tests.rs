@@ -14,6 +14,7 @@ use rand::{RngExt as _, SeedableRng as _};
 const ANY: Option<[u8; 4]> = Some([0, 0, 0, 0]);
 const TTL: &str = r#"{"TTL": "24h"}"#;
 const HTTP: &str = r#"{"HTTP": "http://localhost:8080/", "Interval": "10s"}"#;
+const SCRIPT: &str = r#"{"Args": ["true"], "Interval": "10s"}"#;
 const LOOPBACK: Option<[u8; 4]> = Some([127, 0, 0, 1]);
 /// The only instance of a service gets five seconds to restart.
 const WITHDRAWN_AFTER_S: u64 = 6;
@@ -94,7 +95,7 @@ impl WatchedHost {
 fn forwarded_port_is_never_withdrawn_because_of_other_programs_that_come_and_go() {
     for seed in shoal_testkit::seeds(0..200) {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let (check, start_up_s) = [(HTTP, 0), (TTL, 10)][rng.random_range(0..2)];
+        let (check, start_up_s) = [(HTTP, 0), (TTL, 60)][rng.random_range(0..2)];
         let mut host = WatchedHost::new(check, CheckStatus::Passing);
         host.pass(start_up_s, None);
         for _ in 0..30 {
@@ -128,12 +129,21 @@ fn late_listener_counts_after_a_minute_or_after_as_long_as_the_checks_passed_wit
 }
 
 #[test]
-fn application_that_registers_just_before_it_listens_is_watched_at_once() {
-    let mut host = WatchedHost::new(TTL, CheckStatus::Passing);
-    host.pass(9, None);
-    host.pass(1, ANY);
+fn server_whose_checks_say_nothing_about_its_start_is_watched_at_once() {
+    for seed in shoal_testkit::seeds(0..200) {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let (check, status, start_up_s_max) = [
+            (TTL, CheckStatus::Passing, 60),
+            (SCRIPT, CheckStatus::Passing, 60),
+            (SCRIPT, CheckStatus::Warning, 600),
+            (HTTP, CheckStatus::Warning, 600),
+        ][rng.random_range(0..4)];
+        let mut host = WatchedHost::new(check, status);
+        host.pass(rng.random_range(0..start_up_s_max), None);
+        host.pass(1, ANY);
 
-    assert!(host.pass(WITHDRAWN_AFTER_S, None));
+        assert!(host.pass(WITHDRAWN_AFTER_S, [None, LOOPBACK][rng.random_range(0..2)]), "seed {seed}");
+    }
 }
 
 #[test]
