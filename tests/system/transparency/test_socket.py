@@ -210,13 +210,19 @@ def test_unrelated_user_cannot_notify(sandbox, manager):
     assert manager.received() == []
 
 
+def test_descendant_of_another_user_can_report_that_it_is_ready(sandbox, manager):
+    wrapper = run(sandbox, manager, "if os.fork() == 0: drop_privileges(); notify('READY=1\\nSTATUS=up')\npause()")
+
+    poll("READY=1 counts", lambda: manager.accepted(wrapper.pid) == ["READY=1", "STATUS=up"])
+
+
 @pytest.mark.parametrize("can_name_sender", [True, False])
 def test_manager_judges_a_descendant_of_another_user(sandbox, manager, can_name_sender):
-    script = "if os.fork() == 0: drop_privileges(); print(os.getpid(), flush=True); notify('READY=1')\npause()"
+    script = "if os.fork() == 0: drop_privileges(); print(os.getpid(), flush=True); notify('FDSTORE=1')\npause()"
     outer = [] if can_name_sender else ["setpriv", "--bounding-set=-sys_admin"]
     wrapper = run(sandbox, manager, script, outer=outer)
 
-    (notification,) = poll("READY=1 arrives", manager.received)
+    (notification,) = poll("the message arrives", manager.received)
 
     descendant = int(wrapper.log.read_text().splitlines()[-1])
     assert notification.sender == (descendant if can_name_sender else wrapper.pid)

@@ -171,8 +171,12 @@ impl Notification {
         if !is_descendant(sender) {
             return Ok(());
         }
-        // This may be the server behind `runuser`, or somebody's login session. `NotifyAccess=` tells them apart, so the manager
-        // must see the real sender. Naming another sender needs CAP_SYS_ADMIN, and without it the server must still start.
+        // This may be the server behind `runuser`, or somebody's login session. Both may say that all is well.
+        if self.text.split(|byte| *byte == b'\n').all(is_good_news) {
+            return self.send(socket, manager, None);
+        }
+        // For anything else, `NotifyAccess=` tells them apart, so the manager must see the real sender. Naming another sender needs
+        // CAP_SYS_ADMIN.
         match self.send(socket, manager, Some(sender)) {
             Err(Errno::PERM) => self.send(socket, manager, None),
             result => result,
@@ -199,6 +203,10 @@ impl Notification {
         rustix::io::retry_on_intr(|| sendmsg_addr(socket, manager, &text, &mut control, SendFlags::empty()))?;
         Ok(())
     }
+}
+
+fn is_good_news(line: &[u8]) -> bool {
+    matches!(line, b"" | b"READY=1" | b"WATCHDOG=1") || line.starts_with(b"STATUS=")
 }
 
 fn is_descendant(sender: UCred) -> bool {
