@@ -130,34 +130,40 @@ fn default_drain_lasts_only_while_another_instance_takes_the_traffic() {
 }
 
 #[test]
-fn nested_commands_drain_together() {
-    let place = Place::new();
-    let agent = place.start("one", &["--enable-script-checks"]);
-    let mut command = Command::new("env");
-    for name in ["api", "web"] {
-        agent.put(
-            "/v1/agent/service/register",
-            &format!(r#"{{"Name": "{name}", "ID": "{name}-2", "Port": 10}}"#),
-        );
-        command.arg(shoal().get_program()).args([
-            "run",
-            name,
-            "--id",
-            name,
-            "--port=9",
-            "--check-script=true",
-        ]);
-        command.arg("--socket").arg(agent.socket()).arg("--");
+fn nested_commands_drain_together_and_only_if_each_name_has_a_substitute() {
+    for (priority, drains) in [(0, true), (1, false)] {
+        let place = Place::new();
+        let agent = place.start("one", &["--enable-script-checks"]);
+        let mut command = Command::new("env");
+        for (name, priority) in [("api", priority), ("ui", 0), ("web", 0)] {
+            let other = serde_json::json!({"Name": name, "ID": format!("{name}-2"), "Port": 10, "Priority": priority});
+            agent.put("/v1/agent/service/register", &other.to_string());
+            command.arg(shoal().get_program()).args([
+                "run",
+                name,
+                "--id",
+                name,
+                "--port=9",
+                "--check-script=true",
+            ]);
+            command.arg("--socket").arg(agent.socket()).arg("--");
+        }
+        let mut running = Running::start(command.args(["sleep", "600"]));
+        agent.get_until("/v1/shoal/resolve/web", |found| found[1].is_object());
+        let began = std::time::Instant::now();
+
+        running.signal(Signal::SIGTERM);
+
+        if drains {
+            agent.get_until(CHECKS, |checks| {
+                ["api", "ui", "web"]
+                    .iter()
+                    .all(|id| checks.get(format!("_service_maintenance:{id}")).is_some())
+            });
+        }
+        assert_eq!(running.code(), Some(128 + 15));
+        assert_eq!(began.elapsed() >= Duration::from_secs(3), drains);
     }
-    let mut running = Running::start(command.args(["sleep", "600"]));
-    agent.get_until("/v1/shoal/resolve/web", |found| found[1].is_object());
-
-    running.signal(Signal::SIGTERM);
-
-    agent.get_until(CHECKS, |checks| checks.get(MAINTENANCE).is_some());
-    let log = agent.get(CHECKS).json();
-    assert!(log.get("_service_maintenance:api").is_some(), "{log}");
-    assert_eq!(running.code(), Some(128 + 15));
 }
 
 #[test]

@@ -184,9 +184,7 @@ impl Hold {
             match (self.drain, own) {
                 (Some(time), _) => tokio::time::sleep(time).await,
                 (None, Some(own)) => {
-                    timeout(DEFAULT_DRAIN_MAX, substitutes::until_none_remains(&self.client, &own))
-                        .await
-                        .ok();
+                    timeout(DEFAULT_DRAIN_MAX, substitutes::until_none_remains(&self.client, own)).await.ok();
                 }
                 (None, None) => {}
             }

@@ -3,17 +3,53 @@
 //! A drain helps callers that still have the old address, and only if they have somewhere else to go. Without a *substitute*, waiting
 //! would only lengthen the outage, or let a primary serve while lookups return its standby.
 
+use futures_util::future::select_all;
+use nix::unistd::getppid;
 use shoal::client::{Client, Error, Health, Query, RankedInstance, ServiceInstance};
-use shoal_protocol::model::{ALL_INSTANCES_KEY, PRIORITY_KEY, SINGLE_WRITER_KEY};
+use shoal::host::os;
+use shoal_protocol::model::{ALL_INSTANCES_KEY, HolderPhase, PRIORITY_KEY, SINGLE_WRITER_KEY};
 use shoal_types::InstanceCause;
+use shoal_types::api::ListedHolder;
 use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(5);
 /// Changes within this time share one request.
 const COALESCE: Duration = Duration::from_millis(20);
 
+/// Metadata whose key has one of these words says which data an instance serves.
+const ROLE_WORDS: [&str; 3] = ["shard", "partition", "role"];
+/// Further commands around this one are ignored.
+const NESTING_MAX: usize = 16;
+
 /// Returns once nothing takes the place of `own`, which is the instance as it was before the drain.
-pub(super) async fn until_none_remains(client: &Client, own: &ServiceInstance) -> Result<(), Error> {
+///
+/// A server with several names runs under nested commands, of which only the innermost waits. So the same goes for the outer names.
+pub(super) async fn until_none_remains(client: &Client, own: ServiceInstance) {
+    let mut instances = outer_instances(client).await.unwrap_or_default();
+    instances.push(own);
+    let waits = instances.iter().map(|instance| Box::pin(until_none_remains_for(client, instance)));
+    select_all(waits).await.0.ok();
+}
+
+/// The instances with a port that this process's parent holds, and its parent in turn.
+async fn outer_instances(client: &Client) -> Result<Vec<ServiceInstance>, Error> {
+    let held = client.held_ids().await?;
+    // A process of another container can have the same ID, but is hardly draining too.
+    let is_outer = |holder: &ListedHolder, pid: i32| {
+        holder.pid == i64::from(pid) && holder.phase == HolderPhase::Draining.as_str()
+    };
+    let held_by = |pid: i32| held.iter().find(|id| id.holders.iter().any(|holder| is_outer(holder, pid)));
+    let ancestors =
+        std::iter::successors(Some(getppid().as_raw()), |pid| Some(os::process_origin(*pid)?.parent));
+    let outer = Vec::from_iter(ancestors.take(NESTING_MAX).take_while(|pid| *pid > 0).map_while(held_by));
+    if outer.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut local = client.local_services().await?;
+    Ok(outer.iter().filter_map(|held| local.remove(&held.id)).filter(|instance| instance.port != 0).collect())
+}
+
+async fn until_none_remains_for(client: &Client, own: &ServiceInstance) -> Result<(), Error> {
     let has_option = |key: &str| own.meta.get(key).is_some_and(|value| value == "true");
     // Callers of such a service want this very instance.
     if own.port == 0 || has_option(SINGLE_WRITER_KEY) || has_option(ALL_INSTANCES_KEY) {
@@ -46,7 +82,10 @@ fn is_substitute(other: &RankedInstance, own: &ServiceInstance, node: &str) -> b
     // Tags can name a shard or a role. Only on the same host can the instance be the next version.
     let has_same_role =
         own.tags.iter().all(|tag| has_tag(tag) || (other.instance.node.name == node && names_version(tag)));
-    is_ready && has_same_role && !other.single_writer && priority(service) == priority(own)
+    let names_role = |key: &str| ROLE_WORDS.iter().any(|word| key.to_ascii_lowercase().contains(word));
+    let has_same_data =
+        own.meta.iter().all(|(key, value)| !names_role(key) || service.meta.get(key) == Some(value));
+    is_ready && has_same_role && has_same_data && !other.single_writer && priority(service) == priority(own)
 }
 
 fn names_version(tag: &str) -> bool {
@@ -85,6 +124,9 @@ mod tests {
             let other = serde_json::from_value(entry).unwrap();
             assert_eq!(is_substitute(&other, &own, "a"), expected, "{other:?}");
             assert_eq!(is_substitute(&other, &own, "b"), expected, "{other:?}");
+            let sharded =
+                ServiceInstance { meta: [("Shard".to_owned(), "1".to_owned())].into(), ..own.clone() };
+            assert!(!is_substitute(&other, &sharded, "a"), "{other:?}");
             let versioned =
                 ServiceInstance { tags: vec!["shard-1".to_owned(), "v1.4".to_owned()], ..own.clone() };
             assert!(!is_substitute(&other, &versioned, "a"), "{other:?}");
