@@ -16,7 +16,7 @@
 //! A step is never taken back, because the others may have acted on it. So a member that joins with the old key after the
 //! first step is locked out, as it would be a moment later. For the same reason a silent host gets [`SILENCE_MAX`] to return.
 //! Waiting for good would be worse, because new hosts cannot join until the switch, and a fleet of spot machines always has a
-//! failed member.
+//! failed member. Once such a host is waiting, that harm is certain, so the time shrinks to [`URGENT_SILENCE_MAX`].
 
 use crate::model::{Instant, KeyId, NodeName, NodeRecord};
 use std::time::Duration;
@@ -27,7 +27,9 @@ const ROTATING_PAUSE: Duration = Duration::from_millis(100);
 /// The key search gets this long to find another cluster first. Hosts that move together must not bring their old one along.
 const OFFER_AFTER: Duration = Duration::from_secs(3);
 /// A host that has been silent for less than this may only be cut off or rebooting, so it still counts as a member.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(900);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(900);
+/// The same while the old key locks out a host that has only the key file.
+pub(super) const URGENT_SILENCE_MAX: Duration = Duration::from_secs(90);
 /// Members that a [`RotationObstacle`] names.
 const NAMES_MAX: usize = 5;
 
@@ -80,6 +82,8 @@ pub(super) struct RotationEvidence {
     /// The hosts that may be the rest of the cluster. `None` while the agent is not ready to judge that.
     pub(super) absent: Option<usize>,
     pub(super) silent: Vec<SilentHost>,
+    /// How long each of them is awaited.
+    pub(super) silence_max: Duration,
 }
 
 #[derive(Debug)]
@@ -192,8 +196,8 @@ impl FileRotation {
         if live == 1 || live <= absent {
             return Some(RotationObstacle::NoMajority { live, absent });
         }
-        let awaited = || evidence.silent.iter().filter(|host| host.silent_for < SILENCE_MAX);
-        let left = SILENCE_MAX - awaited().map(|host| host.silent_for).min()?;
+        let awaited = || evidence.silent.iter().filter(|host| host.silent_for < evidence.silence_max);
+        let left = evidence.silence_max - awaited().map(|host| host.silent_for).min()?;
         let names = awaited().map(|host| host.name.clone()).take(NAMES_MAX).collect();
         Some(RotationObstacle::SilentHosts { names, left })
     }

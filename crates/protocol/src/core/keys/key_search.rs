@@ -9,7 +9,7 @@
 //! file responds too, with nothing but that file in its keyring, and would draw the agent out of a working cluster. So each round
 //! weighs the responses to the round before. The agent switches if the responders outnumber the members that it would leave, or if
 //! its own `join` leads to a responder and to none of those members. A switch cannot be undone, so members that have failed only
-//! [a short time ago](super::file_rotation::SILENCE_MAX) still count.
+//! [a short time ago](super::Keys::silence_max) still count.
 //!
 //! Such a switch can also happen in the middle of a rollout, if many hosts are new or reinstalled. Those have no remote drains, so
 //! the agent must take the cluster's drains along. It must not take them to another cluster, whose hosts can have the same names.
@@ -165,6 +165,11 @@ impl KeySearch {
     /// Whether the host at `addr` is known to use the awaited keys.
     pub(crate) fn has_responded(&self, addr: SocketAddr) -> bool {
         self.users.contains(&addr)
+    }
+
+    /// Whether any host is.
+    pub(crate) fn has_responders(&self) -> bool {
+        !self.users.is_empty()
     }
 
     pub(crate) fn is_fellow(&self, addr: SocketAddr) -> bool {

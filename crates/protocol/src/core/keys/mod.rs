@@ -30,7 +30,10 @@ use crate::model::{
 use crate::wire::Frame;
 use crate::wire::frame::{Digest, Liveness};
 use crate::wire::keyring::SharedKeyring;
-use file_rotation::{FileRotation, RotationEvidence, RotationObstacle, RotationStep, SilentHost};
+use file_rotation::{
+    FileRotation, RotationEvidence, RotationObstacle, RotationStep, SILENCE_MAX, SilentHost,
+    URGENT_SILENCE_MAX,
+};
 use history::KeyHistory;
 use key_search::KeySearch;
 use keyring::Keyring;
@@ -148,6 +151,15 @@ impl Keys {
     /// Whether the host at `addr` is known to use the keys of the unrelated key file, as a reinstalled member does.
     pub(crate) fn has_seen_file_at(&self, addr: SocketAddr) -> bool {
         self.key_search.as_ref().is_some_and(|search| search.has_responded(addr))
+    }
+
+    /// How long a silent host still counts as a member in the rollout of a key file.
+    pub(crate) fn silence_max(&self) -> Duration {
+        if self.key_search.as_deref().is_some_and(KeySearch::has_responders) {
+            URGENT_SILENCE_MAX
+        } else {
+            SILENCE_MAX
+        }
     }
 
     /// Whether the member at `addr` was live when this agent last stopped.
@@ -275,7 +287,7 @@ impl Keys {
         cluster: KeyEvidence<'_>,
         cx: &mut Cx,
     ) {
-        let silent = self.silent_hosts(unknown, cluster, cx);
+        let (silent, silence_max) = (self.silent_hosts(unknown, cluster, cx), self.silence_max());
         let (Some(rotation), Some(search), Some(sealing)) =
             (&mut self.file_rotation, &self.key_search, &mut self.sealing)
         else {
@@ -285,7 +297,7 @@ impl Keys {
             other_members(cluster, cx).into_iter().map(|key| cluster.catalog.node_record(key)).collect();
         let absent = absent.filter(|_| self.transition.is_none() && !search.may_switch());
         let (before, file) = (rotation.step(), search.keys().to_vec());
-        rotation.review(&RotationEvidence { records, absent, silent }, cx.now);
+        rotation.review(&RotationEvidence { records, absent, silent, silence_max }, cx.now);
         let (old, new) = (sealing.ring().primary().id(), file[0].id());
         match rotation.step() {
             unchanged if unchanged == before => return,

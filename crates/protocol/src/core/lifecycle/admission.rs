@@ -8,7 +8,6 @@ use super::{CatalogBootstrap, Ending, Lifecycle, LowerParts, SearchInput, end_si
 use crate::core::context::Cx;
 use crate::core::dissemination::NewRumour;
 use crate::core::event::Event;
-use crate::core::keys::file_rotation::SILENCE_MAX;
 use crate::core::keys::{KeyEvidence, KeySearchRound, Keys, is_key_search};
 use crate::core::members::{MemberList, Peers};
 use crate::core::transport::JoinSender;
@@ -243,7 +242,8 @@ impl Lifecycle {
         let live = lower.members.iter(cx).filter(|member| member.status.is_live());
         let mut members: BTreeSet<SocketAddr> = live.map(|member| member.addr).filter(is_other).collect();
         for (_, peer) in lower.members.peers().iter().filter(|(_, peer)| peer.state != Liveness::Left) {
-            if peer.in_state_for(cx.now) < SILENCE_MAX && !lower.keys.has_seen_file_at(peer.addr) {
+            if peer.in_state_for(cx.now) < lower.keys.silence_max() && !lower.keys.has_seen_file_at(peer.addr)
+            {
                 members.insert(peer.addr);
             }
         }

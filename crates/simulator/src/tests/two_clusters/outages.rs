@@ -111,6 +111,28 @@ fn failed_member_holds_up_the_switch_for_15_minutes_or_until_an_operator_ends_th
 }
 
 #[test]
+fn failed_members_keep_new_hosts_out_for_two_minutes_at_most() {
+    for seed in shoal_testkit::seeds(0..50) {
+        let (mut world, _, new) = TwoClusters::before_rollout(seed);
+        let mut others = FLEET[1..].to_vec();
+        others.shuffle(&mut world.rng);
+        let (survivors, (failed, added)) = (&FLEET[..1], others.split_at(2));
+        for n in failed {
+            world.engine.kill(host_id(*n));
+        }
+        world.restart_each(survivors);
+        for n in added {
+            world.hosts.insert(*n, MovingHost::default());
+            world.start(*n);
+        }
+
+        world.pass(120);
+
+        world.assert_together_with(&[survivors, added].concat(), new);
+    }
+}
+
+#[test]
 fn failed_member_that_has_the_file_holds_nothing_up_and_follows_when_it_returns() {
     let (mut world, _, new) = TwoClusters::before_rollout(0);
     world.restart_each(&[6]);
