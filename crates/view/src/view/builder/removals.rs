@@ -181,7 +181,9 @@ impl ViewBuilder {
         let service = fold(instance.record.name());
         let is_ready = |id: &str| {
             node.instances.get(id).is_some_and(|other| {
+                let has_tag = |tag: &str| other.record.tags().any(|own| own.eq_ignore_ascii_case(tag));
                 InstanceVerdict::new(node, other, CallerPlace::SameHost).is_usable()
+                    && instance.record.tags().all(|tag| has_tag(tag) || crate::model::names_version(tag))
                     && other.record.priority() <= instance.record.priority()
             })
         };

@@ -379,6 +379,22 @@ fn deployments_are_no_crashes_but_a_further_death_is() {
 }
 
 #[test]
+fn new_instance_of_another_shard_excuses_no_crash() {
+    for (old, new, is_crash) in [(["s1", "v1"], ["s1", "v2"], false), (["s1", "v1"], ["s2", "v1"], true)] {
+        let mut shop = Shop::with(&["n1"]);
+        for (id, tags, runs_s) in [("old", old, 600), ("new", new, 8)] {
+            shop.start("n2", id);
+            shop.world.service("n2", service_record(id, "web", &tags, 80));
+            shop.wait_s(runs_s);
+        }
+
+        shop.expire("n2", "old");
+
+        assert_eq!(shop.crashed().len(), usize::from(is_crash), "{new:?}");
+    }
+}
+
+#[test]
 fn version_that_is_replaced_before_its_predecessor_has_expired_is_no_crash() {
     let mut shop = Shop::with(&["n2"]);
     for id in ["second", "third"] {

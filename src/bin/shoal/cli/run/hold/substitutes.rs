@@ -7,7 +7,7 @@ use futures_util::future::select_all;
 use nix::unistd::getppid;
 use shoal::client::{Client, Error, Health, Query, RankedInstance, ServiceInstance};
 use shoal::host::os;
-use shoal_protocol::model::{ALL_INSTANCES_KEY, HolderPhase, PRIORITY_KEY, SINGLE_WRITER_KEY};
+use shoal_protocol::model::{ALL_INSTANCES_KEY, HolderPhase, PRIORITY_KEY, SINGLE_WRITER_KEY, names_version};
 use shoal_types::InstanceCause;
 use shoal_types::api::ListedHolder;
 use std::time::Duration;
@@ -86,13 +86,6 @@ fn is_substitute(other: &RankedInstance, own: &ServiceInstance, node: &str) -> b
     let has_same_data =
         own.meta.iter().all(|(key, value)| !names_role(key) || service.meta.get(key) == Some(value));
     is_ready && has_same_role && has_same_data && !other.single_writer && priority(service) == priority(own)
-}
-
-fn names_version(tag: &str) -> bool {
-    let tag = tag.to_ascii_lowercase();
-    let number =
-        tag.strip_prefix('v').is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
-    number || tag.starts_with("version") || ["blue", "green"].contains(&tag.as_str())
 }
 
 #[cfg(test)]
