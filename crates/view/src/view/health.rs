@@ -87,6 +87,11 @@ impl VerdictCounts {
         }
     }
 
+    /// The number of instances, if nothing is wrong with any, and all have priority 0.
+    pub(super) fn count_if_all_alike(&self) -> Option<usize> {
+        (self.above_zero.is_empty() && self.sum(|_| true) == 0).then_some(self.all as usize)
+    }
+
     pub(super) const fn of(&self, cause: InstanceCause) -> u32 {
         self.by_cause[cause as usize]
     }

@@ -89,6 +89,15 @@ impl View {
 
     /// How many instances of a service callers on this host get, and why not the others.
     pub(super) fn returned_counts(&self, service: &str) -> ReturnedCounts {
+        // Most services are in this state, and a list of them all should not look each instance up.
+        if !self.counts_zones(Some(self.scope_for(None)))
+            && let Some(count) =
+                self.service(service).and_then(|service| service.verdicts.count_if_all_alike())
+        {
+            let mut counts = ReturnedCounts::default();
+            (counts.returned, counts.instances) = (count, count);
+            return counts;
+        }
         self.routing(service).iter().map(|routed| Routing::new(routed.exclusion, routed.cause)).collect()
     }
 
