@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 /// The pause after a write, so that changes to thousands of services do not keep the disk busy.
-const PAUSE_PER_BYTE: Duration = Duration::from_nanos(500);
+const PAUSE_PER_BYTE: Duration = Duration::from_micros(2);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
 
 /// The content of one file. A clone is cheap.

@@ -4,13 +4,15 @@
 //! Releases up to 0.7.0 wrote four files instead. They are read for good, and removed once `losses` has their content.
 
 use super::caches::{CacheFile, CachedRows, read};
-use crate::model::CrashReport;
+use crate::host::edge::disk::disk;
+use crate::model::{CrashReport, Generation};
 use crate::view::{
     CrashState, Folded, InstanceCrash, LossLedger, LostPrimary, OutageOrigin, ServiceLosses, VanishedService,
     fold,
 };
 use serde::{Deserialize, Serialize};
 use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::runtime::Handle;
 
 /// The names of the fields are stored.
@@ -19,14 +21,20 @@ use tokio::runtime::Handle;
 struct SavedLosses {
     service: String,
     /// The spelling of the name, the time and the reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
     vanished: Option<(String, u64, String)>,
     /// The time and the priority.
+    #[serde(skip_serializing_if = "Option::is_none")]
     primary: Option<(u64, u16)>,
     /// Absent unless the service is in an outage.
+    #[serde(skip_serializing_if = "Option::is_none")]
     began_with_drain: Option<bool>,
     needed: u32,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     stops: Vec<(Folded, usize)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     unnamed: Option<(usize, u64)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     crashes: Vec<SavedCrash>,
 }
 
@@ -111,13 +119,29 @@ impl CachedRows for LossLedger {
     }
 }
 
-/// Opens `losses`, and adds the files of earlier releases. If both exist, those are the newer ones, from a rollback.
-pub(in crate::node) fn open_losses(dir: &Path, cluster: &str, runtime: &Handle) -> CacheFile<LossLedger> {
+/// Opens `losses`, and adds the files of earlier releases. `last_run` has the saved version and generation of the agent's last run.
+pub(in crate::node) fn open_losses(
+    dir: &Path,
+    cluster: &str,
+    last_run: Option<(&str, Generation)>,
+    runtime: &Handle,
+) -> CacheFile<LossLedger> {
+    let is_outdated = last_run.is_some_and(|run| predates_rollback(&dir.join(LossLedger::FILE), run));
     let file = CacheFile::open(dir, cluster, runtime);
-    let mut ledger = file.content();
+    let mut ledger = if is_outdated { LossLedger::default() } else { file.content() };
     read_earlier_files(dir, cluster).into_iter().for_each(|losses| losses.add_to(&mut ledger));
     file.follow(&ledger);
     file
+}
+
+/// 0.7.0 leaves the file as it is, whatever recovers meanwhile. The version alone does not tell, because an upgraded agent keeps saving
+/// the previous one for a few seconds.
+fn predates_rollback(path: &Path, (version, generation): (&str, Generation)) -> bool {
+    /// File systems read a coarse clock.
+    const SLACK: Duration = Duration::from_millis(100);
+    let started = UNIX_EPOCH + Duration::from_millis(generation.0);
+    let written = || disk().open_regular(path).ok()?.created();
+    version.starts_with("0.7.") && written().is_none_or(|written| written + SLACK < started)
 }
 
 fn read_earlier_files(dir: &Path, cluster: &str) -> Vec<SavedLosses> {
@@ -165,21 +189,38 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn files_from_a_rollback_are_added_and_removed_once_they_are_saved() {
+    async fn losses_from_before_a_rollback_are_dropped() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("losses"), format::encode(&("dc1", vec![ROW])).unwrap()).unwrap();
+
+        let now_ms = crate::node::clock::unix_millis();
+        let (before, after) = (Generation(now_ms - 60_000), Generation(now_ms + 60_000));
+
+        for (last_run, is_kept) in
+            [(("0.8.0", after), true), (("0.7.0", before), true), (("0.7.0+a", after), false)]
+        {
+            let file = open_losses(dir.path(), "dc1", Some(last_run), &Handle::current());
+
+            assert_eq!(file.content() != LossLedger::default(), is_kept, "{last_run:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn earlier_files_are_added_and_removed_once_they_are_saved() {
         let dir = tempfile::tempdir().unwrap();
         let (path, old) = (dir.path().join("losses"), dir.path().join("vanished"));
         std::fs::write(&path, format::encode(&("dc1", vec![ROW])).unwrap()).unwrap();
         std::fs::write(&old, format::encode(&("dc1", vec![("DB", 7_u64, "n4 left")])).unwrap()).unwrap();
 
-        let file = open_losses(dir.path(), "dc1", &Handle::current());
+        let file = open_losses(dir.path(), "dc1", None, &Handle::current());
 
         assert!(file.content().vanished().map(|(_, service)| &*service.name).eq(["DB", "Web"]));
         let removed = async {
             while old.exists() {
-                tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+                tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(std::time::Duration::from_secs(20), removed).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(20), removed).await.unwrap();
         assert_eq!(LossLedger::from_rows(read(&path, "dc1")), file.content());
     }
 }
