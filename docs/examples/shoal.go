@@ -165,17 +165,20 @@ func Register(name string, port int) (stopped context.Context, deregister func()
 	return stopped, func() { stop(); <-stopped.Done() }, nil
 }
 
-// predecessor reports who keeps the instance passing: a process that is no holder, or only holders that were killed.
+// predecessor reports who sends the instance's heartbeats: a process that is no holder, or only holders that were killed.
 func predecessor(id string) (plain, killed bool) {
 	var held []struct {
 		ID      string
 		Holders []struct{ PID int }
 	}
-	var health struct{ Checks []struct{ Type string } }
-	_, err := api(context.Background(), "GET", "agent/health/service/id/"+url.PathEscape(id), nil, &health)
-	if err == nil {
-		_, err = api(context.Background(), "GET", "shoal/holders", nil, &held)
+	// The instance's own health would not tell, because an operator may have drained it for the deployment.
+	var passing map[string]any
+	filter := fmt.Sprintf(`ServiceID == %q and Type == "ttl" and Status == "passing"`, id)
+	_, err := api(context.Background(), "GET", "agent/checks?filter="+url.QueryEscape(filter), nil, &passing)
+	if err != nil || len(passing) == 0 {
+		return false, false
 	}
+	_, err = api(context.Background(), "GET", "shoal/holders", nil, &held)
 	for _, instance := range held {
 		if instance.ID == id {
 			killed = true
@@ -186,10 +189,7 @@ func predecessor(id string) (plain, killed bool) {
 			return false, killed
 		}
 	}
-	for _, check := range health.Checks {
-		plain = plain || (err == nil && check.Type == "ttl")
-	}
-	return plain, false
+	return err == nil, false
 }
 
 // isGone does without syscall.Kill, which would not compile on Windows.

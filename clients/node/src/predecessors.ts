@@ -1,5 +1,4 @@
 // Finds out who keeps an instance alive before this process registers it.
-import { quoted } from "./arguments.ts";
 import { AgentTimeoutError, NoAgentError } from "./errors.ts";
 import { isRegistered } from "./shutdown.ts";
 import { type AgentTransport, parse } from "./transport.ts";
@@ -28,12 +27,13 @@ function isRunning(pid: number, id: string): boolean {
 
 export async function predecessorOf(agent: AgentTransport, id: string, signal: AbortSignal | undefined): Promise<Predecessor> {
   try {
-    // This fails unless the instance passes.
-    const health = await agent.send({ path: `/v1/agent/health/service/id/${quoted("the ID", id)}`, signal });
-    const hasTtl = parse(health.body, ({ Checks }: { Checks: { Type: string }[] }) => Checks.some(({ Type }) => Type === "ttl"));
+    // The instance's own health would not tell, because an operator may have drained it for the deployment.
+    const filter = encodeURIComponent(`ServiceID == ${JSON.stringify(id)} and Type == "ttl" and Status == "passing"`);
+    const checks = await agent.send({ path: `/v1/agent/checks?filter=${filter}`, signal });
+    if (!parse(checks.body, (byId: object) => Object.keys(byId).length)) return "other";
     const listed = await agent.send({ path: "/v1/shoal/holders", signal });
     const held = parse(listed.body, (all: HeldInstance[]) => all.find(({ ID }) => ID === id));
-    if (!held) return hasTtl ? "plain" : "other";
+    if (!held) return "plain";
     return held.Holders.some(({ PID, Live }) => Live && isRunning(PID, id)) ? "other" : "killed";
   } catch (error) {
     if (error instanceof NoAgentError || error instanceof AgentTimeoutError) throw error;

@@ -87,6 +87,18 @@ test("a plain registration at the same port does not take the holders with it", 
   assert.deepEqual([first.id, second.id, await statuses(client)], ["web:80", "web-80", ["passing", "passing"]]);
 });
 
+test("a plain registration on a drained host does not take the holders with it either", async (t) => {
+  const { host, client } = await startHost(t);
+  await put(host, 80, { ID: "web-80", Address: "", Check: { TTL: "1h", Status: "passing" } });
+  await shoal(host, "maintenance", "on");
+  await using _ = await client.register("web", 80);
+
+  await client.deregisterService("web-80");
+  await shoal(host, "maintenance", "off");
+
+  assert.deepEqual(await statuses(client), ["passing"]);
+});
+
 test("a registration leaves another instance of its service alone", async (t) => {
   const { host, client } = await startHost(t);
   await put(host, 79, { ID: "web" });

@@ -224,6 +224,17 @@ def test_process_holds_an_instance_that_was_registered_for_it(sandbox, start):
     assert agent.instances("cart") == CART
 
 
+def test_plain_registration_on_a_drained_host_does_not_take_the_holder_with_it(sandbox, start):
+    agent = start_system_agent(sandbox)
+    check = {"TTL": "1h", "Status": "passing"}
+    agent.put("/v1/agent/service/register", {"ID": "cart-8080", "Name": "cart", "Port": 8080, "Check": check})
+    sandbox.run("shoal", "maintenance", "on")
+    start()
+    sandbox.run("shoal", "deregister", "cart-8080")
+    sandbox.run("shoal", "maintenance", "off")
+    assert agent.instances("cart") == CART
+
+
 def test_deregistered_instance_stays_away_until_a_new_process_registers(sandbox, start):
     agent = start_system_agent(sandbox)
     log = start().process.stderr
