@@ -1,5 +1,6 @@
 //! Tests of visibility and change indexes, and a comparison with a simple reference model.
 
+mod addresses;
 mod crashes;
 mod health;
 mod kept;

@@ -64,7 +64,11 @@ impl<'a> FoundInstance<'a> {
             AddressFamily::Any => ["lan_ipv6", "lan_ipv4"].iter().find_map(tagged),
             AddressFamily::Ipv4 => tagged(&"lan_ipv4"),
             AddressFamily::Ipv6 => tagged(&"lan_ipv6"),
-            AddressFamily::Socket if own.ip().is_some() => None,
+            AddressFamily::Socket
+                if self.record.address.is_empty() || matches!(own, InstanceAddress::Ip(_)) =>
+            {
+                None
+            }
             AddressFamily::Socket => {
                 ["lan_ipv4", "lan_ipv6"].iter().filter_map(tagged).find(|it| it.ip().is_some())
             }
