@@ -78,7 +78,8 @@ fn patience(text: &str) -> Result<Duration, &'static str> {
 
 pub(super) async fn proxy(args: ProxyFlags, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     shoal::host::os::set_program_name(c"shoal-proxy");
-    let service = ProxiedService { name: args.name, tags: args.tags, port: args.port };
+    let cluster = args.elsewhere.name().map(str::to_owned);
+    let service = ProxiedService { name: args.name, tags: args.tags, port: args.port, cluster };
     let client = args.elsewhere.select(args.common.reader(output)?);
     let mut follower =
         ServiceFollower::new(client.with_purpose(LookupPurpose::Call), service.clone(), args.listen.port());

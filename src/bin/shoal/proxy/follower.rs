@@ -29,6 +29,8 @@ pub(crate) struct ProxiedService {
     pub(crate) tags: Vec<String>,
     /// The name of a port, instead of the default one.
     pub(crate) port: Option<String>,
+    /// The value of `--cluster`.
+    pub(crate) cluster: Option<String>,
 }
 
 pub(crate) struct ServiceFollower {
@@ -139,7 +141,10 @@ impl ServiceFollower {
         let (selected, index) = self.ask((self.index, wait), &self.service.tags).await?;
         if index == self.index {
             // The drain of an absent instance changes no index, but a writer's queries return every second.
-            let drained = self.last_writer.drained_in_absence(&self.instances, &self.client).await;
+            let drained = self
+                .last_writer
+                .drained_in_absence(&self.instances, self.service.cluster.as_deref(), &self.client)
+                .await;
             return Ok(drained.is_some_and(|peer| self.routes.note_drained(peer)));
         }
         let all =

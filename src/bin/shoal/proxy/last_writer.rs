@@ -1,7 +1,8 @@
 //! Finds out whether a single writer was drained after its instance had left the catalog.
 //!
 //! An operator fences a primary with a remote drain. If the primary's agent was stopped before, lookups have no instance that could
-//! show that drain, although the server may still commit writes on its open connections.
+//! show that drain, although the server may still commit writes on its open connections. A linked cluster's drains cannot be seen at
+//! all, so its writer counts as drained as soon as it has left.
 
 use super::routes::{PeerAddress, WriterRole};
 use shoal::client::{Client, RankedInstance};
@@ -23,16 +24,22 @@ impl LastWriter {
         }
     }
 
-    /// Its address, if `all` has no instance there and a remote drain names it.
+    /// Its address, if `all` has no instance there and a remote drain names it. `cluster` is where the service is looked up.
     pub(super) async fn drained_in_absence(
         &self,
         all: &[RankedInstance],
+        cluster: Option<&str>,
         client: &Client,
     ) -> Option<PeerAddress> {
         let writer = self.0.as_ref()?;
         let (peer, service) = (PeerAddress::of_instance(writer), &writer.instance.service);
         if all.iter().any(|ranked| PeerAddress::of_instance(ranked) == peer) {
             return None;
+        }
+        if let Some(cluster) = cluster
+            && !client.status().await.ok()?.cluster?.eq_ignore_ascii_case(cluster)
+        {
+            return Some(peer);
         }
         let (drains, _) = client.get_with_index::<Vec<DrainReport>>("/v1/shoal/drains").await.ok()?;
         let names_writer = |drain: &DrainReport| {

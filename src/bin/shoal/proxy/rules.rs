@@ -52,7 +52,9 @@ impl ResetCause {
             Self::Hung => "its agent is down and its server hangs".to_owned(),
             Self::Standby => "it is a standby, and the primary is back".to_owned(),
             Self::OtherWriter => "another instance is the writer now".to_owned(),
-            Self::DrainedWriter => "it was the writer, and is in maintenance".to_owned(),
+            Self::DrainedWriter => {
+                "it was the writer, and is in maintenance or has left a linked cluster".to_owned()
+            }
             Self::WriterConflict => "it was the writer, and several instances pass".to_owned(),
             Self::UnknownWriter => "it was the writer, and the agent does not say who is now".to_owned(),
         }
