@@ -89,6 +89,12 @@ pub struct ServiceDefinition {
     pub checks: Vec<CheckDefinition>,
 }
 
+/// Whether the metadata with this key says which data an instance serves.
+pub fn names_role(key: &str) -> bool {
+    let key = key.to_ascii_lowercase();
+    ["shard", "partition", "role"].iter().any(|word| key.contains(word))
+}
+
 /// Whether a tag is expected to change in a deployment. Any other tag can name a shard or a role.
 pub fn names_version(tag: &str) -> bool {
     let tag = tag.to_ascii_lowercase();

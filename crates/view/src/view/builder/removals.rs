@@ -5,10 +5,12 @@ use super::late_crashes::UnexplainedRemovals;
 use super::turnover::RecentTurnover;
 use crate::model::{
     CrashCause, Generation, Health, InstanceId, LISTENER_CHECK_PREFIX, MemberStatus, NodeKey, NodeName,
+    names_role, names_version,
 };
 use crate::view::losses::{EndKind, InstanceEnd};
 use crate::view::table::{Check, Folded, Instance, fold};
 use crate::view::{CallerPlace, EventName, InstanceVerdict, View};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -181,9 +183,8 @@ impl ViewBuilder {
         let service = fold(instance.record.name());
         let is_ready = |id: &str| {
             node.instances.get(id).is_some_and(|other| {
-                let has_tag = |tag: &str| other.record.tags().any(|own| own.eq_ignore_ascii_case(tag));
                 InstanceVerdict::new(node, other, CallerPlace::SameHost).is_usable()
-                    && instance.record.tags().all(|tag| has_tag(tag) || crate::model::names_version(tag))
+                    && role_of(other) == role_of(instance)
                     && other.record.priority() <= instance.record.priority()
             })
         };
@@ -318,4 +319,11 @@ impl ViewBuilder {
             removals.unexplained.expire(self.unix_ms);
         }
     }
+}
+
+/// The tags and metadata that two versions of one instance have in common.
+fn role_of(instance: &Instance) -> (BTreeSet<String>, Vec<(&str, &str)>) {
+    let record = instance.record.read();
+    let tags = record.tags.iter().filter(|tag| !names_version(tag)).map(|tag| tag.to_ascii_lowercase());
+    (tags.collect(), record.meta.into_iter().filter(|(key, _)| names_role(key)).collect())
 }

@@ -380,7 +380,11 @@ fn deployments_are_no_crashes_but_a_further_death_is() {
 
 #[test]
 fn new_instance_of_another_shard_excuses_no_crash() {
-    for (old, new, is_crash) in [(["s1", "v1"], ["s1", "v2"], false), (["s1", "v1"], ["s2", "v1"], true)] {
+    for (old, new, is_crash) in [
+        (["s1", "v1"], ["s1", "v2"], false),
+        (["s1", "v1"], ["s2", "v1"], true),
+        (["s1", "v1"], ["s1", "canary"], true),
+    ] {
         let mut shop = Shop::with(&["n1"]);
         for (id, tags, runs_s) in [("old", old, 600), ("new", new, 8)] {
             shop.start("n2", id);

@@ -7,7 +7,9 @@ use futures_util::future::select_all;
 use nix::unistd::getppid;
 use shoal::client::{Client, Error, Health, Query, RankedInstance, ServiceInstance};
 use shoal::host::os;
-use shoal_protocol::model::{ALL_INSTANCES_KEY, HolderPhase, PRIORITY_KEY, SINGLE_WRITER_KEY, names_version};
+use shoal_protocol::model::{
+    ALL_INSTANCES_KEY, HolderPhase, PRIORITY_KEY, SINGLE_WRITER_KEY, names_role, names_version,
+};
 use shoal_types::InstanceCause;
 use shoal_types::api::ListedHolder;
 use std::time::Duration;
@@ -16,8 +18,6 @@ const WAIT: Duration = Duration::from_secs(5);
 /// Changes within this time share one request.
 const COALESCE: Duration = Duration::from_millis(20);
 
-/// Metadata whose key has one of these words says which data an instance serves.
-const ROLE_WORDS: [&str; 3] = ["shard", "partition", "role"];
 /// Further commands around this one are ignored.
 const NESTING_MAX: usize = 16;
 
@@ -31,7 +31,7 @@ pub(super) async fn until_none_remains(client: &Client, own: ServiceInstance) {
     select_all(waits).await.0.ok();
 }
 
-/// The instances with a port that this process's parent holds, and its parent in turn.
+/// The instances with a port that this process's ancestors hold.
 async fn outer_instances(client: &Client) -> Result<Vec<ServiceInstance>, Error> {
     let held = client.held_ids().await?;
     // A process of another container can have the same ID, but is hardly draining too.
@@ -41,7 +41,7 @@ async fn outer_instances(client: &Client) -> Result<Vec<ServiceInstance>, Error>
     let held_by = |pid: i32| held.iter().find(|id| id.holders.iter().any(|holder| is_outer(holder, pid)));
     let ancestors =
         std::iter::successors(Some(getppid().as_raw()), |pid| Some(os::process_origin(*pid)?.parent));
-    let outer = Vec::from_iter(ancestors.take(NESTING_MAX).take_while(|pid| *pid > 0).map_while(held_by));
+    let outer = Vec::from_iter(ancestors.take(NESTING_MAX).take_while(|pid| *pid > 0).filter_map(held_by));
     if outer.is_empty() {
         return Ok(Vec::new());
     }
@@ -82,7 +82,6 @@ fn is_substitute(other: &RankedInstance, own: &ServiceInstance, node: &str) -> b
     // Tags can name a shard or a role. Only on the same host can the instance be the next version.
     let has_same_role =
         own.tags.iter().all(|tag| has_tag(tag) || (other.instance.node.name == node && names_version(tag)));
-    let names_role = |key: &str| ROLE_WORDS.iter().any(|word| key.to_ascii_lowercase().contains(word));
     let has_same_data =
         own.meta.iter().all(|(key, value)| !names_role(key) || service.meta.get(key) == Some(value));
     is_ready && has_same_role && has_same_data && !other.single_writer && priority(service) == priority(own)
