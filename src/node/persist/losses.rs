@@ -126,22 +126,28 @@ pub(in crate::node) fn open_losses(
     last_run: Option<(&str, Generation)>,
     runtime: &Handle,
 ) -> CacheFile<LossLedger> {
-    let is_outdated = last_run.is_some_and(|run| predates_rollback(&dir.join(LossLedger::FILE), run));
+    // 0.7.0 leaves the file as it is, whatever recovers meanwhile. The version alone does not show that 0.7.0 has run, because an
+    // upgraded agent keeps saving the previous one for a few seconds. But such a run has saved the file.
+    let doubtful_run = last_run.filter(|(version, _)| version.starts_with("0.7."));
+    let is_outdated =
+        doubtful_run.is_some_and(|(_, generation)| predates(&dir.join(LossLedger::FILE), generation));
     let file = CacheFile::open(dir, cluster, runtime);
     let mut ledger = if is_outdated { LossLedger::default() } else { file.content() };
     read_earlier_files(dir, cluster).into_iter().for_each(|losses| losses.add_to(&mut ledger));
     file.follow(&ledger);
+    if doubtful_run.is_some() {
+        file.save_again();
+    }
     file
 }
 
-/// 0.7.0 leaves the file as it is, whatever recovers meanwhile. The version alone does not tell, because an upgraded agent keeps saving
-/// the previous one for a few seconds.
-fn predates_rollback(path: &Path, (version, generation): (&str, Generation)) -> bool {
+/// Whether the file was written before the run with this generation started.
+fn predates(path: &Path, generation: Generation) -> bool {
     /// File systems read a coarse clock.
     const SLACK: Duration = Duration::from_millis(100);
     let started = UNIX_EPOCH + Duration::from_millis(generation.0);
     let written = || disk().open_regular(path).ok()?.created();
-    version.starts_with("0.7.") && written().is_none_or(|written| written + SLACK < started)
+    written().is_none_or(|written| written + SLACK < started)
 }
 
 fn read_earlier_files(dir: &Path, cluster: &str) -> Vec<SavedLosses> {
