@@ -509,6 +509,23 @@ fn plain_claim(number: u64, name: &str) -> HolderCommand {
 }
 
 #[test]
+fn holder_that_expires_during_its_drain_leaves_nothing_behind() {
+    for (phase, remaining) in [(HolderPhase::Ready, 1), (HolderPhase::Draining, 0)] {
+        let (HolderCommand::Claim(mut claim), mut state) = (plain_claim(1, "web"), LocalState::default())
+        else {
+            unreachable!("it is a claim")
+        };
+        claim.phase = phase;
+        holders::apply(&mut state, &HolderCommand::Claim(claim), MOMENT.now).expect("is valid");
+        let mut agent = agent_with(state, MOMENT.now);
+
+        agent.handle_timeout(MOMENT.now + TTL + SECOND);
+
+        assert_eq!(agent.local().services.len(), remaining, "{phase:?}");
+    }
+}
+
+#[test]
 fn limits_the_holders_of_an_instance() {
     let mut state = LocalState::default();
     let refusal =

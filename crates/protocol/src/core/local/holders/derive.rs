@@ -74,10 +74,11 @@ pub(super) fn rebuild_with(
 }
 
 /// Forgets expired holders, and returns whether there were any. An instance that has nothing else keeps the newest one,
-/// so that operators see it as critical. A forgotten holder that was only late returns with its next heartbeat.
+/// so that operators see it as critical, unless that one was being stopped anyway. A forgotten holder that was only late returns with its next heartbeat.
 fn drop_expired(facts: &mut InstanceFacts) -> bool {
     let has_more = facts.definition.is_some() || facts.holders.iter().any(Holder::is_live);
-    let described = facts.holders.iter().filter(|holder| holder.description.is_some() && !has_more);
+    let is_missed = |holder: &&Holder| holder.description.is_some() && holder.phase != HolderPhase::Draining;
+    let described = facts.holders.iter().filter(|holder| is_missed(holder) && !has_more);
     let kept = described.max_by_key(|holder| holder.order).map(|holder| holder.number);
     let before = facts.holders.len();
     facts.holders.retain(|holder| holder.is_live() || Some(holder.number) == kept);
