@@ -164,6 +164,51 @@ fn successor_that_starts_during_the_default_drain_gets_the_port() {
 }
 
 #[test]
+fn successor_waits_for_the_exit_of_a_server_that_holds_a_lock() {
+    let place = Place::new();
+    let agent = place.start("one", &["--enable-script-checks"]);
+    agent.put("/v1/agent/service/register", r#"{"Name": "web", "ID": "other", "Port": 10}"#);
+    let start = |script: &str| {
+        let mut command = shoal();
+        command.args(["run", "web", "--port=9", "--check-script=true", "--socket"]).arg(agent.socket());
+        Running::start(
+            command.args(["--", "flock", "-nF"]).arg(place.path("lock")).args(["sh", "-c", script]),
+        )
+    };
+    let old = start("exec sleep 600");
+    agent.get_until(PASSING, |found| found[1].is_object());
+    old.signal(Signal::SIGTERM);
+    agent.get_until(HOLDERS, |held| held[0]["Holders"][0]["Phase"] == "draining");
+
+    assert_eq!(start("exit 7").code(), Some(7));
+}
+
+#[test]
+fn command_that_stops_during_a_restart_of_its_agent_is_deregistered() {
+    let place = Place::new();
+    let mut agent = place.start("one", &[]);
+    let mut server = HeldServer::start(ClientKind::Command, &place, 0, &["--ttl=1h"]);
+    agent.get_until(PASSING, |found| found[0].is_object());
+    agent.signal(Signal::SIGUSR2);
+    agent.exit_code(PATIENCE);
+
+    server.process.signal(Signal::SIGTERM);
+    let agent = std::thread::scope(|scope| {
+        let starting = scope.spawn(|| place.start("one", &[]));
+        // The announcement of the restart expires after 2 s, and a busy machine can take longer.
+        let renew = || fs::write(place.path("agent.sock.lock"), "\n").expect("is written");
+        support::poll(PATIENCE, || {
+            renew();
+            starting.is_finished().then_some(())
+        });
+        starting.join().expect("the agent starts")
+    });
+
+    server.process.code();
+    assert_eq!(agent.get(HOLDERS).body, "[]");
+}
+
+#[test]
 fn registration_warns_if_a_holder_overrides_its_weight() {
     for (flags, is_overridden) in [(&["--tag=v2"][..], false), (&["--weight=19"], true)] {
         let place = Place::new();

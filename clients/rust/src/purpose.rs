@@ -28,6 +28,14 @@ impl Client {
         Self { transport: Arc::new(self.transport.with_purpose(word)), cluster: self.cluster.clone() }
     }
 
+    /// Like a library's client, the result waits for an agent that has announced its restart.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waiting_for_restarts(&self) -> Self {
+        let transport = self.transport.with_purpose(self.transport.purpose).with_retried_outages(false);
+        Self { transport: Arc::new(transport), cluster: self.cluster.clone() }
+    }
+
     /// Makes a template count as a current caller of these services until this returns, which takes 25 seconds.
     #[doc(hidden)]
     pub async fn keep_template_current(&self, services: &[String]) -> Result<(), Error> {

@@ -57,8 +57,8 @@ pub(super) struct AgentConnection {
     /// Value of the `Authorization` header, if any.
     authorization: Option<header::HeaderValue>,
     /// Tells the agent how to record the lookups; see `Client::with_purpose`.
-    purpose: Option<&'static str>,
-    /// `None` for Shoal's own commands, which choose their agent and report its outages themselves.
+    pub(super) purpose: Option<&'static str>,
+    /// `None` for most of Shoal's own commands, which choose their agent and report its outages themselves.
     route: Option<AgentRoute>,
     kept: Mutex<Option<(Address, RequestSender)>>,
     /// The last warning that came with an answer.

@@ -68,6 +68,8 @@ impl Hold {
         client: Client,
         output: &mut Output<'_>,
     ) -> Result<Self, CliFailure> {
+        // No heartbeat follows a release, so it must not fall into a restart of the agent.
+        let client = client.waiting_for_restarts();
         let checks = args.checks.specs()?;
         let has_checks = !checks.is_empty();
         let attaches = !args.definition.is_given() && !has_checks;
@@ -108,10 +110,12 @@ impl Hold {
         } else if !output.is_quiet() {
             print_warning(&hold.client, output);
         }
-        if args.drain.is_none()
+        if args.drain.is_none_or(|time| time.is_zero())
             && let Some(ClaimStanding { port: port @ 1.., .. }) = hold.claimant.standing()
         {
-            timeout(PREDECESSOR_MAX, predecessor::until_gone(&hold.client, port)).await.ok();
+            timeout(PREDECESSOR_MAX, predecessor::until_gone(&hold.client, &hold.claimant.id(), port))
+                .await
+                .ok();
         }
         Ok(hold)
     }

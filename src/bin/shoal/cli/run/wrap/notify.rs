@@ -206,7 +206,8 @@ impl Notification {
 }
 
 fn is_good_news(line: &[u8]) -> bool {
-    matches!(line, b"" | b"READY=1" | b"WATCHDOG=1") || line.starts_with(b"STATUS=")
+    let keys: [&[u8]; 3] = [b"STATUS=", b"ERRNO=", b"EXTEND_TIMEOUT_USEC="];
+    matches!(line, b"" | b"READY=1" | b"WATCHDOG=1") || keys.iter().any(|key| line.starts_with(key))
 }
 
 fn is_descendant(sender: UCred) -> bool {
