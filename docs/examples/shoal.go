@@ -120,9 +120,6 @@ func repeat(ctx context.Context, pause time.Duration, failing bool, step func() 
 func Register(name string, port int) (stopped context.Context, deregister func(), err error) {
 	id := fmt.Sprintf("%s-%d", name, port)
 	plain, killed := predecessor(id)
-	if plain {
-		id = fmt.Sprintf("%s:%d", name, port) // that process would deregister this one too
-	}
 	path := fmt.Sprint("shoal/holders/", new(maphash.Hash).Sum64()>>1|1) // each Hash has a random seed
 	check := map[string]string{"CheckID": "service:" + id, "TTL": "10s", "DeregisterCriticalServiceAfter": "1h"}
 	service := map[string]any{"ID": id, "Name": name, "Port": port, "Check": check}
@@ -135,6 +132,8 @@ func Register(name string, port int) (stopped context.Context, deregister func()
 		var next standing
 		if _, err := api(ctx, "PUT", path, body, &next); err != nil {
 			return err
+		} else if next.Role == "dismissed" && plain {
+			next = standing{} // that process deregisters this one too, and a claim without a receipt starts anew
 		} else if next.Role == "dismissed" && last.Role != next.Role {
 			log.Printf("shoal: %s was deregistered, and this process will not register it again", id)
 		} else if next.Maintenance != "" && last.Maintenance != next.Maintenance {
@@ -151,7 +150,12 @@ func Register(name string, port int) (stopped context.Context, deregister func()
 	stopped, finish := context.WithCancel(context.Background())
 	go func() {
 		defer finish()
-		repeat(running, time.Second, false, func() error { return claim(running, "ready") })
+		repeat(running, time.Second, false, func() error {
+			if err := claim(running, "ready"); err != nil || last.Receipt != nil {
+				return err
+			}
+			return claim(running, "ready")
+		})
 		stop()
 		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 		defer cancel()
@@ -176,7 +180,7 @@ func predecessor(id string) (plain, killed bool) {
 	filter := fmt.Sprintf(`ServiceID == %q and Type == "ttl" and Status == "passing"`, id)
 	_, err := api(context.Background(), "GET", "agent/checks?filter="+url.QueryEscape(filter), nil, &passing)
 	if err != nil || len(passing) == 0 {
-		return false, false
+		return errors.Is(err, errRefused), false // a caller may have the right to register, but not to read
 	}
 	_, err = api(context.Background(), "GET", "shoal/holders", nil, &held)
 	for _, instance := range held {

@@ -74,12 +74,8 @@ export class Client {
    */
   async register(name: string, port: number, options: RegisterOptions = {}): Promise<Registration> {
     const agent = this.#agent();
-    let claim = claimFor(name, port, options);
-    const predecessor = await predecessorOf(agent, claim.Service.ID, options.signal);
-    if (predecessor === "plain" && !options.id && !options.singleWriter) {
-      claim = claimFor(name, port, { ...options, id: `${name}:${port}` });
-    }
-    return Registration.start(agent, claim, predecessor === "killed", options.signal);
+    const claim = claimFor(name, port, options);
+    return Registration.start(agent, claim, await predecessorOf(agent, claim.Service.ID, options.signal), options.signal);
   }
 
   /**

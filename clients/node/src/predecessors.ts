@@ -1,10 +1,10 @@
 // Finds out who keeps an instance alive before this process registers it.
-import { AgentTimeoutError, NoAgentError } from "./errors.ts";
+import { AccessDeniedError, AgentTimeoutError, NoAgentError } from "./errors.ts";
 import { isRegistered } from "./shutdown.ts";
 import { type AgentTransport, parse } from "./transport.ts";
 
 /**
- * `plain`: a process that is no holder, and would dismiss all holders when it deregisters. `killed`: only holders whose processes are
+ * `plain`: perhaps a process that is no holder, and would dismiss all holders when it deregisters. `killed`: only holders whose processes are
  * gone, and that would keep the instance in lookups during this process's drain.
  */
 export type Predecessor = "plain" | "killed" | "other";
@@ -37,6 +37,7 @@ export async function predecessorOf(agent: AgentTransport, id: string, signal: A
     return held.Holders.some(({ PID, Live }) => Live && isRunning(PID, id)) ? "other" : "killed";
   } catch (error) {
     if (error instanceof NoAgentError || error instanceof AgentTimeoutError) throw error;
-    return "other";
+    // A caller may have the right to register without the right to read.
+    return error instanceof AccessDeniedError ? "plain" : "other";
   }
 }

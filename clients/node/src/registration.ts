@@ -4,6 +4,7 @@ import { addAbortListener } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Claim } from "./definition.ts";
 import { AccessDeniedError, InvalidArgumentError, messageOf, NoAgentError, ShoalError, UnknownServiceError } from "./errors.ts";
+import type { Predecessor } from "./predecessors.ts";
 import { closeAtShutdown, noteClosed, type OpenRegistration } from "./shutdown.ts";
 import { type AgentRequest, type AgentTransport, asJson, parse } from "./transport.ts";
 
@@ -36,6 +37,8 @@ export class Registration implements AsyncDisposable {
   #id: string;
   #standing: ClaimStanding | undefined;
   #isFailing = false;
+  /** Each process that has registered without a claim deregisters the shared instance when it stops. */
+  #outlastsDeregistration = false;
   #closed: Promise<void> | undefined;
   #abortListener: Disposable | undefined;
 
@@ -53,14 +56,16 @@ export class Registration implements AsyncDisposable {
     this.close = this.close.bind(this);
   }
 
-  /** With `endsOthers`, the port's other holders count only after their next heartbeat. @internal */
-  static async start(agent: AgentTransport, claim: Claim, endsOthers: boolean, signal: AbortSignal | undefined): Promise<Registration> {
+  /** @internal */
+  static async start(agent: AgentTransport, claim: Claim, predecessor: Predecessor, signal: AbortSignal | undefined): Promise<Registration> {
     signal?.throwIfAborted();
     const registration = new Registration(agent, claim);
+    registration.#outlastsDeregistration = predecessor === "plain";
     // The agent can have the instance before its response arrives.
     closeAtShutdown(registration.#atShutdown);
     try {
-      await registration.#sendClaim({ signal }, endsOthers);
+      // After the report of a closed port, its other holders count only after their next heartbeat.
+      await registration.#sendClaim({ signal }, predecessor === "killed");
     } catch (error) {
       const isRefused = error instanceof InvalidArgumentError || error instanceof AccessDeniedError;
       if (!isRefused && !(error instanceof NoAgentError)) void agent.send({ ...registration.#release, isBackground: true }).catch(() => {});
@@ -94,6 +99,10 @@ export class Registration implements AsyncDisposable {
     const advice = response.headers["x-shoal-warning"];
     if (advice && !before) this.#agent.warn(`${id}: ${advice}`);
     if (this.#closed) return;
+    if (Receipt.Dismissed && Receipt.Dismissed !== "critical-too-long" && this.#outlastsDeregistration && before) {
+      this.#standing = undefined;
+      return this.#sendClaim(options);
+    }
     if (Receipt.Dismissed && !before?.Receipt.Dismissed) {
       const why = Receipt.Dismissed === "critical-too-long" ? "because a check was critical for too long" : "by somebody else";
       this.#agent.warn(`${id} was deregistered ${why}, and will not be registered again`);

@@ -232,7 +232,7 @@ def test_plain_registration_on_a_drained_host_does_not_take_the_holder_with_it(s
     start()
     sandbox.run("shoal", "deregister", "cart-8080")
     sandbox.run("shoal", "maintenance", "off")
-    assert agent.instances("cart") == CART
+    poll_equal("the instances", lambda: agent.instances("cart"), CART)
 
 
 def test_deregistered_instance_stays_away_until_a_new_process_registers(sandbox, start):
