@@ -2,7 +2,7 @@
 
 use super::ViewBuilder;
 use super::late_crashes::UnexplainedRemovals;
-use super::turnover::RecentTurnover;
+use super::turnover::{RecentTurnover, SuccessorFitness};
 use crate::model::{
     CrashCause, Generation, Health, InstanceId, LISTENER_CHECK_PREFIX, MemberStatus, NodeKey, NodeName,
     names_role, names_version,
@@ -181,18 +181,21 @@ impl ViewBuilder {
             return;
         }
         let service = fold(instance.record.name());
-        let is_ready = |id: &str| {
-            node.instances.get(id).is_some_and(|other| {
-                InstanceVerdict::new(node, other, CallerPlace::SameHost).is_usable()
-                    && role_of(other) == role_of(instance)
-                    && other.record.priority() <= instance.record.priority()
-            })
+        let fitness = |id: &str| match node.instances.get(id) {
+            Some(other) if role_of(other) != role_of(instance) => SuccessorFitness::OtherRole,
+            Some(other)
+                if InstanceVerdict::new(node, other, CallerPlace::SameHost).is_usable()
+                    && other.record.priority() <= instance.record.priority() =>
+            {
+                SuccessorFitness::Ready
+            }
+            Some(_) | None => SuccessorFitness::NotReady,
         };
         let listener =
             instance.checks.values().find(|check| check.record.id().starts_with(LISTENER_CHECK_PREFIX));
         let withdrawn_ms = listener.and_then(|check| self.next.trouble_since(node, check));
         let handover =
-            removals.turnover.note_expired(&service, instance, withdrawn_ms, is_ready, self.unix_ms);
+            removals.turnover.note_expired(&service, instance, withdrawn_ms, fitness, self.unix_ms);
         let kind = if let Some(replaced) = handover {
             replaced
         } else if node.instance_health(instance) == Health::Maintenance {

@@ -23,6 +23,15 @@ const USUAL_TTL_MS: u64 = 10_000;
 /// Further hosts and services are not tracked, so a deployment there can count as a crash.
 const TURNOVERS_MAX: usize = 4_096;
 
+/// Whether an instance can take the place of one that has ended on its host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SuccessorFitness {
+    Ready,
+    /// It is not usable, or is a standby.
+    NotReady,
+    OtherRole,
+}
+
 /// When an instance became [established](Instance::is_established).
 #[derive(Debug)]
 struct InstanceStart {
@@ -47,13 +56,13 @@ struct HostTurnover {
 }
 
 impl HostTurnover {
-    /// `None` unless a newer instance takes the place of the instance `id`. That needs one for which `is_ready` holds.
+    /// `None` unless a newer instance takes the place of the instance `id`. That needs a ready one of the same role.
     /// `withdrawn_ms` is when the listener of `id` was found gone.
     fn hand_over(
         &mut self,
         id: &str,
         withdrawn_ms: Option<u64>,
-        is_ready: impl Fn(&str) -> bool,
+        fitness: impl Fn(&str) -> SuccessorFitness,
         now_ms: u64,
     ) -> Option<EndKind> {
         let own = self.starts.remove(id);
@@ -66,9 +75,12 @@ impl HostTurnover {
                 && gone_ms.saturating_sub(start.at_ms) <= head_start.max(BRIEF_OVERLAP_MS)
         };
         // The next version may have been replaced in turn, so it need not be the one that is ready.
-        let has_ready = self.starts.iter().any(|(id, start)| is_newer(start) && is_ready(id));
-        let spares = self.starts.values_mut().filter(|start| has_ready && start.is_spare && is_newer(start));
-        let Some(successor) = spares.min_by_key(|start| start.at_ms) else {
+        let has_ready =
+            self.starts.iter().any(|(id, start)| is_newer(start) && fitness(id) == SuccessorFitness::Ready);
+        let spares = self.starts.iter_mut().filter(|(id, start)| {
+            has_ready && start.is_spare && is_newer(start) && fitness(id) != SuccessorFitness::OtherRole
+        });
+        let Some((_, successor)) = spares.min_by_key(|(_, start)| start.at_ms) else {
             self.vacancies += u32::from(!own.is_some_and(|own| own.is_spare && is_recent(&own)));
             return None;
         };
@@ -109,24 +121,24 @@ impl RecentTurnover {
         turnover.starts.insert(instance.record.id().to_owned(), start);
     }
 
-    /// The heartbeats of an established instance have stopped. `is_ready` says whether the instance with an ID on the same host
+    /// The heartbeats of an established instance have stopped. `fitness` says whether the instance with an ID on the same host
     /// can take its place.
     pub(super) fn note_expired(
         &mut self,
         service: &Folded,
         instance: &Instance,
         withdrawn_ms: Option<u64>,
-        is_ready: impl Fn(&str) -> bool,
+        fitness: impl Fn(&str) -> SuccessorFitness,
         now_ms: u64,
     ) -> Option<EndKind> {
-        self.at(service, instance, now_ms)?.hand_over(instance.record.id(), withdrawn_ms, is_ready, now_ms)
+        self.at(service, instance, now_ms)?.hand_over(instance.record.id(), withdrawn_ms, fitness, now_ms)
     }
 
     /// Returns whether the instance was a recent addition to its host, rather than a restart.
     pub(super) fn note_removed(&mut self, service: &Folded, instance: &Instance, now_ms: u64) -> bool {
         let Some(turnover) = self.at(service, instance, now_ms) else { return false };
         if instance.is_established() {
-            turnover.hand_over(instance.record.id(), None, |_| true, now_ms);
+            turnover.hand_over(instance.record.id(), None, |_| SuccessorFitness::Ready, now_ms);
         } else {
             turnover.starts.remove(instance.record.id());
         }

@@ -399,6 +399,22 @@ fn new_instance_of_another_shard_excuses_no_crash() {
 }
 
 #[test]
+fn canary_is_no_second_successor() {
+    let mut shop = Shop::with(&["n2"]);
+    shop.start("n2", "worker");
+    shop.wait_s(600);
+    shop.start("n2", "next");
+    shop.expire("n2", "web");
+    shop.start("n2", "canary");
+    shop.world.service("n2", service_record("canary", "web", &["canary"], 80));
+    shop.wait_s(8);
+
+    shop.expire("n2", "worker");
+
+    assert_eq!(shop.crashed(), ["n2"]);
+}
+
+#[test]
 fn version_that_is_replaced_before_its_predecessor_has_expired_is_no_crash() {
     let mut shop = Shop::with(&["n2"]);
     for id in ["second", "third"] {
