@@ -168,9 +168,13 @@ fn successor_waits_for_the_exit_of_a_server_that_holds_a_lock() {
     let place = Place::new();
     let agent = place.start("one", &["--enable-script-checks"]);
     agent.put("/v1/agent/service/register", r#"{"Name": "web", "ID": "other", "Port": 10}"#);
+    // Tests share the network namespace, and so the socket at which commands of one name and port meet.
+    let [port] = free_ports();
     let start = |script: &str| {
         let mut command = shoal();
-        command.args(["run", "web", "--port=9", "--check-script=true", "--socket"]).arg(agent.socket());
+        command
+            .args(["run", "web", &format!("--port={port}"), "--check-script=true", "--socket"])
+            .arg(agent.socket());
         Running::start(
             command.args(["--", "flock", "-nF"]).arg(place.path("lock")).args(["sh", "-c", script]),
         )
@@ -181,6 +185,31 @@ fn successor_waits_for_the_exit_of_a_server_that_holds_a_lock() {
     agent.get_until(HOLDERS, |held| held[0]["Holders"][0]["Phase"] == "draining");
 
     assert_eq!(start("exit 7").code(), Some(7));
+}
+
+#[test]
+fn successor_does_not_wait_for_a_server_that_has_not_drained() {
+    let place = Place::new();
+    let agent = place.start("one", &["--enable-script-checks"]);
+    let [port] = free_ports();
+    let start = |script: &str| {
+        let mut command = shoal();
+        command.args(["run", "web", &format!("--port={port}"), "--check-script=true", "--socket"]);
+        Running::start(
+            command.arg(agent.socket()).args(["--", "sh", "-c", script]).current_dir(place.path("")),
+        )
+    };
+    let mut old = start("trap 'touch stopping' TERM; touch ready; until [ -e started ]; do sleep 0.02; done");
+    agent.get_until(PASSING, |found| found[0].is_object());
+    support::poll(PATIENCE, || place.path("ready").exists().then_some(())).expect("the trap is set");
+    old.signal(Signal::SIGTERM);
+    support::poll(PATIENCE, || place.path("stopping").exists().then_some(())).expect("it gets the signal");
+    let began = std::time::Instant::now();
+
+    start("touch started").code();
+
+    assert!(began.elapsed() < Duration::from_secs(3), "it has waited for a drain");
+    assert_eq!(old.code(), Some(0));
 }
 
 #[test]

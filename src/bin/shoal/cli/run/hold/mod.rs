@@ -15,10 +15,11 @@ use crate::console::output::Output;
 use futures_util::future::LocalBoxFuture;
 use nix::sys::signal::Signal;
 pub(in crate::cli) use port::is_served_by;
+use predecessor::HandoverSocket;
 use readiness::Readiness;
 use shoal::client::{
-    Address, ClaimPhase, ClaimStanding, ClaimTerms, Claimant, Client, Error, ListenerOwner, Service,
-    default_socket_path, format_duration,
+    Address, ClaimPhase, ClaimTerms, Claimant, Client, Error, ListenerOwner, Service, default_socket_path,
+    format_duration,
 };
 use shoal_protocol::model::phrases::NOT_SAVED;
 use std::convert::Infallible;
@@ -27,7 +28,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, timeout};
 
 /// Default TTL of the registration.
 const TTL: Duration = Duration::from_secs(10);
@@ -36,8 +38,6 @@ const TTL: Duration = Duration::from_secs(10);
 const DRAIN_CALL_MAX: Duration = Duration::from_secs(3);
 /// The longest drain without `--drain`. It covers a rendered file's reload, and leaves 7 s of Docker's stop timeout.
 const DEFAULT_DRAIN_MAX: Duration = Duration::from_secs(3);
-/// The longest wait for a predecessor's port: its default drain, and a second to stop.
-const PREDECESSOR_MAX: Duration = DEFAULT_DRAIN_MAX.saturating_add(Duration::from_secs(1));
 /// Time limit for the first registration, so that an agent that waits for its disk does not delay the command.
 const REGISTER_MAX: Duration = Duration::from_secs(5);
 
@@ -52,6 +52,8 @@ pub(in crate::cli) enum CommandEnd {
 /// The instance that this command keeps registered.
 pub(in crate::cli) struct Hold {
     client: Client,
+    /// As on the command line.
+    name: String,
     claimant: Claimant,
     readiness: Readiness,
     /// The interval of heartbeats, if it is not the default.
@@ -95,8 +97,8 @@ impl Hold {
         let (claimant, drain) =
             (Claimant::new(client.clone(), terms), args.drain.or(is_outer.then_some(Duration::ZERO)));
         let readiness = Readiness::new(client.clone(), has_checks);
-        let hold = Self { client, claimant, readiness, every: args.every, drain };
-        let refused = match timeout(REGISTER_MAX, hold.first_claim()).await {
+        let hold = Self { client, name: args.target.clone(), claimant, readiness, every: args.every, drain };
+        let refused = match hold.first_claim().await {
             Ok(Ok(())) => None,
             Ok(Err(error)) if is_temporary(&error) || (args.start_without_agent && is_down(&error)) => {
                 Some(error.to_string())
@@ -109,13 +111,6 @@ impl Hold {
             output.note(format_args!("{} is not registered yet: {why}; retrying", hold.claimant.id()));
         } else if !output.is_quiet() {
             print_warning(&hold.client, output);
-        }
-        if args.drain.is_none_or(|time| time.is_zero())
-            && let Some(ClaimStanding { port: port @ 1.., .. }) = hold.claimant.standing()
-        {
-            timeout(PREDECESSOR_MAX, predecessor::until_gone(&hold.client, &hold.claimant.id(), port))
-                .await
-                .ok();
         }
         Ok(hold)
     }
@@ -137,12 +132,22 @@ impl Hold {
         }
     }
 
-    async fn first_claim(&self) -> Result<(), Error> {
-        self.claimant.claim().await?;
-        if self.readiness.is_ready_before_start(&self.claimant).await {
-            self.claimant.claim().await?;
+    async fn first_claim(&self) -> Result<Result<(), Error>, Elapsed> {
+        if let Err(error) = timeout(REGISTER_MAX, self.claimant.claim()).await? {
+            return Ok(Err(error));
         }
-        Ok(())
+        if let Some(socket) = self.handover_socket() {
+            socket.wait_for_predecessor(DEFAULT_DRAIN_MAX).await;
+        }
+        timeout(REGISTER_MAX, async {
+            let is_ready = self.readiness.is_ready_before_start(&self.claimant).await;
+            if is_ready { self.claimant.claim().await } else { Ok(()) }
+        })
+        .await
+    }
+
+    fn handover_socket(&self) -> Option<HandoverSocket> {
+        Some(HandoverSocket::new(&self.name, self.claimant.standing()?.port))
     }
 
     /// Sends heartbeats, and reports when the command is ready.
@@ -164,6 +169,8 @@ impl Hold {
         // Somebody who presses Ctrl-C does not want to wait.
         let may_wait =
             self.drain.is_none() && signal != Signal::SIGINT && self.claimant.phase() == ClaimPhase::Ready;
+        let successors =
+            self.handover_socket().filter(|_| may_wait).and_then(|socket| socket.delay_successors());
         let drain = async {
             self.claimant.advance(ClaimPhase::Draining, ListenerOwner::Unknown);
             // Afterwards, the instance may show another holder.
@@ -191,6 +198,9 @@ impl Hold {
                     timeout(DEFAULT_DRAIN_MAX, substitutes::until_none_remains(&self.client, own)).await.ok();
                 }
                 (None, None) => {}
+            }
+            if let Some(successors) = successors {
+                successors.send(Instant::now()).ok();
             }
         })
     }

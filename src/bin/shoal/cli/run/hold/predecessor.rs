@@ -1,48 +1,57 @@
-//! Delays a command whose port is still held by the default drain of its predecessor.
+//! Delays a command for as long as the default drain has delayed its predecessor.
 //!
 //! A script that sends SIGTERM and starts the next version a second later does not know about the drain. The new server would find its
-//! port in use and exit, and the host would be left with no instance. Delaying it as long as the old one restores the script's timing.
+//! port or a lock in use and exit, and the host would be left with no instance. The same delay for both restores the script's timing.
+//!
+//! Only the predecessor knows that delay, so it listens at an abstract socket, and keeps its successor's connection open meanwhile.
+//! Guessing from the agent's holders instead also delayed the successors of servers that had not drained, and so lengthened outages.
 
-use super::substitutes;
-use shoal::client::Client;
-use shoal::host::os::listeners::TcpListeners;
-use shoal_protocol::model::HolderPhase;
+use futures_util::FutureExt as _;
 use std::time::Duration;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep_until, timeout};
 
-const PAUSE: Duration = Duration::from_millis(20);
+/// Keeps a socket's name within its limit.
+const NAME_BYTES_MAX: usize = 80;
 
-/// Returns once no holder drains at `port`, or the agent does not tell. A server that has closed its port can still hold a lock or
-/// another port. But without a substitute for the instance `id`, there was no drain, and waiting for its exit would lengthen an outage.
-pub(super) async fn until_gone(client: &Client, id: &str, port: u16) {
-    if !is_draining_at(client, port).await {
-        return;
+/// Where the commands of one service and port meet. Like the port, it belongs to a network namespace. Only Linux has such sockets.
+pub(super) struct HandoverSocket(String);
+
+impl HandoverSocket {
+    pub(super) fn new(service: &str, port: u16) -> Self {
+        let service = &service[..service.floor_char_boundary(NAME_BYTES_MAX)];
+        Self(format!("\0shoal-drain-{port}-{service}"))
     }
-    let has_exited = async {
-        while is_draining_at(client, port).await {
-            tokio::time::sleep(PAUSE).await;
-        }
-    };
-    let is_needed = async {
-        if let Some(own) = client.local_services().await.unwrap_or_default().remove(id) {
-            substitutes::until_none_remains(client, own).await;
-        }
-        while is_open(port) {
-            tokio::time::sleep(PAUSE).await;
-        }
-    };
-    tokio::select! {
-        () = has_exited => {}
-        () = is_needed => {}
+
+    /// Makes successors wait until this process exits, or for as long as the drain takes. Call this when the drain begins, and send the
+    /// time of its end.
+    pub(super) fn delay_successors(&self) -> Option<oneshot::Sender<Instant>> {
+        let (listener, began) = (UnixListener::bind(&self.0).ok()?, Instant::now());
+        let (draining, ended) = oneshot::channel();
+        let ended = ended.shared();
+        tokio::spawn(async move {
+            while let Ok((_successor, _)) = listener.accept().await {
+                let arrived = Instant::now();
+                sleep_until(
+                    arrived
+                        + with_margin(ended.clone().await.map_or(Duration::ZERO, |at: Instant| at - began)),
+                )
+                .await;
+            }
+        });
+        Some(draining)
+    }
+
+    /// Returns at once unless a predecessor has drained. No drain is longer than `drain_max`.
+    pub(super) async fn wait_for_predecessor(&self, drain_max: Duration) {
+        let closed = async { UnixStream::connect(&self.0).await?.read(&mut [0]).await };
+        timeout(with_margin(drain_max), closed).await.ok();
     }
 }
 
-async fn is_draining_at(client: &Client, port: u16) -> bool {
-    let held = client.held_ids().await.unwrap_or_default();
-    let mut holders = held.iter().flat_map(|instance| &instance.holders);
-    holders.any(|holder| holder.live && holder.port == port && holder.phase == HolderPhase::Draining.as_str())
-}
-
-fn is_open(port: u16) -> bool {
-    TcpListeners::current().iter().any(|socket| socket.address.port() == port)
-        || shoal::host::os::has_udp_socket(port)
+/// Allows for a script whose timing was tight.
+fn with_margin(drain: Duration) -> Duration {
+    drain * 4 / 3
 }
