@@ -220,12 +220,14 @@ fn command_that_stops_during_a_restart_of_its_agent_is_deregistered() {
     agent.get_until(PASSING, |found| found[0].is_object());
     agent.signal(Signal::SIGUSR2);
     agent.exit_code(PATIENCE);
+    // The announcement of the restart expires after 2 s, and a busy machine can take longer.
+    let lock = fs::File::open(place.path("agent.sock.lock")).expect("exists");
+    let renew = || lock.set_modified(std::time::SystemTime::now()).expect("is set");
+    renew();
 
     server.process.signal(Signal::SIGTERM);
     let agent = std::thread::scope(|scope| {
         let starting = scope.spawn(|| place.start("one", &[]));
-        // The announcement of the restart expires after 2 s, and a busy machine can take longer.
-        let renew = || fs::write(place.path("agent.sock.lock"), "\n").expect("is written");
         support::poll(PATIENCE, || {
             renew();
             starting.is_finished().then_some(())

@@ -34,11 +34,8 @@ impl HandoverSocket {
         tokio::spawn(async move {
             while let Ok((_successor, _)) = listener.accept().await {
                 let arrived = Instant::now();
-                sleep_until(
-                    arrived
-                        + with_margin(ended.clone().await.map_or(Duration::ZERO, |at: Instant| at - began)),
-                )
-                .await;
+                let drain = ended.clone().await.map_or(Duration::ZERO, |end: Instant| end - began);
+                sleep_until(arrived + with_margin(drain)).await;
             }
         });
         Some(draining)
