@@ -280,6 +280,7 @@ pub(crate) async fn first_priority(world: &World, name: &str) -> Vec<(u32, u32)>
     let endpoints =
         assignment.endpoints.into_iter().filter(|it| it.priority == 0).flat_map(|it| it.lb_endpoints);
     let shown = endpoints
+        .filter(|it| it.health_status != health::DRAINING)
         .map(|it| Some((it.endpoint?.address?.socket_address?.port_value, it.load_balancing_weight?.value)));
     shown.map(|it| it.expect("has an address and a weight")).collect()
 }
