@@ -509,19 +509,27 @@ fn plain_claim(number: u64, name: &str) -> HolderCommand {
 }
 
 #[test]
-fn holder_that_expires_during_its_drain_leaves_nothing_behind() {
-    for (phase, remaining) in [(HolderPhase::Ready, 1), (HolderPhase::Draining, 0)] {
+fn expired_holder_leaves_nothing_behind_only_if_the_agent_went_down_during_its_drain() {
+    for (phase, has_restarted, remaining) in
+        [(HolderPhase::Ready, true, 1), (HolderPhase::Draining, false, 1), (HolderPhase::Draining, true, 0)]
+    {
         let (HolderCommand::Claim(mut claim), mut state) = (plain_claim(1, "web"), LocalState::default())
         else {
             unreachable!("it is a claim")
         };
         claim.phase = phase;
         holders::apply(&mut state, &HolderCommand::Claim(claim), MOMENT.now).expect("is valid");
+        if has_restarted {
+            let place = super::dir();
+            let dir = DataDir::open(place.path()).expect("opens");
+            save(&mut HoldersFile::default(), &dir, &state, 1);
+            state = load(&dir);
+        }
         let mut agent = agent_with(state, MOMENT.now);
 
         agent.handle_timeout(MOMENT.now + TTL + SECOND);
 
-        assert_eq!(agent.local().services.len(), remaining, "{phase:?}");
+        assert_eq!(agent.local().services.len(), remaining, "{phase:?}, restarted: {has_restarted}");
     }
 }
 

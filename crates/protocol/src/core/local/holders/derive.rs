@@ -74,10 +74,13 @@ pub(super) fn rebuild_with(
 }
 
 /// Forgets expired holders, and returns whether there were any. An instance that has nothing else keeps the newest one,
-/// so that operators see it as critical, unless that one was being stopped anyway. A forgotten holder that was only late returns with its next heartbeat.
+/// so that operators see it as critical, unless that one was being stopped when the agent went down. A forgotten holder that was only late returns with its next heartbeat.
 fn drop_expired(facts: &mut InstanceFacts) -> bool {
     let has_more = facts.definition.is_some() || facts.holders.iter().any(Holder::is_live);
-    let is_missed = |holder: &&Holder| holder.description.is_some() && holder.phase != HolderPhase::Draining;
+    // Its release has fallen into the agent's outage.
+    let has_stopped =
+        |holder: &Holder| holder.phase == HolderPhase::Draining && holder.granted_until_ms.is_some();
+    let is_missed = |holder: &&Holder| holder.description.is_some() && !has_stopped(holder);
     let described = facts.holders.iter().filter(|holder| is_missed(holder) && !has_more);
     let kept = described.max_by_key(|holder| holder.order).map(|holder| holder.number);
     let before = facts.holders.len();
