@@ -37,7 +37,7 @@ services:
     command:
       - sh
       - -c
-      - exec shoal run web --address "$$(hostname -i)" --port 8080 --start-without-agent -- serve
+      - exec shoal run web --address "$$(hostname -i)" --port 8080 --drain 2s --start-without-agent -- serve
     volumes:
       - web-socket:/run/shoal:ro
     depends_on:

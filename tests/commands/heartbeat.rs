@@ -130,6 +130,22 @@ fn default_drain_lasts_only_while_another_instance_takes_the_traffic() {
 }
 
 #[test]
+fn server_keeps_the_whole_stop_timeout_of_supervisord() {
+    let place = Place::new();
+    let agent = place.start("one", &["--enable-script-checks"]);
+    agent.put("/v1/agent/service/register", r#"{"Name": "web", "ID": "other", "Port": 10}"#);
+    let mut command = heartbeat(&agent, &["--port=8", "--check-script=true"], "exec sleep 600");
+    let mut running = Running::start(command.env("SUPERVISOR_ENABLED", "1"));
+    agent.get_until("/v1/shoal/resolve/web", |found| found[1].is_object());
+    let began = std::time::Instant::now();
+
+    running.signal(Signal::SIGTERM);
+
+    assert_eq!(running.code(), Some(128 + 15));
+    assert!(began.elapsed() < Duration::from_secs(3), "it has drained");
+}
+
+#[test]
 fn nested_commands_drain_together_and_only_if_each_name_has_a_substitute() {
     for (priority, drains) in [(0, true), (1, false)] {
         let place = Place::new();

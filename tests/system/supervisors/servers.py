@@ -84,7 +84,7 @@ class WebServer:
 
     def substitute(self, recipe: str, drain_s: int = DRAIN_S) -> str:
         """One of the page's recipes with this server and a fixed drain time."""
-        recipe, count = re.subn(r" -- \S*web-server", f" --drain {drain_s}s -- SERVER", recipe)
+        recipe, count = re.subn(r"( --drain 3s)? -- \S*web-server", f" --drain {drain_s}s -- SERVER", recipe)
         assert count == 1, f"expected one `shoal run` command in {recipe}"
         return recipe.replace(" -- SERVER", f"{self.flags} -- {self.program}")
 

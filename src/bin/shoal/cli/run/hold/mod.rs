@@ -6,6 +6,7 @@
 mod port;
 mod predecessor;
 mod readiness;
+mod stop_timeout;
 mod substitutes;
 
 use crate::cli::register::print_warning;
@@ -36,7 +37,7 @@ const TTL: Duration = Duration::from_secs(10);
 /// Time limit for the call that starts draining, so that an unresponsive agent does not delay the signal.
 /// It is longer than the agent waits for a hanging disk.
 const DRAIN_CALL_MAX: Duration = Duration::from_secs(3);
-/// The longest drain without `--drain`. It covers a rendered file's reload, and leaves 7 s of Docker's stop timeout.
+/// The longest drain without `--drain`. It covers a rendered file's reload.
 const DEFAULT_DRAIN_MAX: Duration = Duration::from_secs(3);
 /// Time limit for the first registration, so that an agent that waits for its disk does not delay the command.
 const REGISTER_MAX: Duration = Duration::from_secs(5);
@@ -94,8 +95,8 @@ impl Hold {
         let terms = ClaimTerms { service, chooses_id, attaches, phase: ClaimPhase::Starting, status, note };
         // If one server has several names, they all drain while the innermost `shoal run` waits.
         let is_outer = matches!(&args.command[..], [program, word, ..] if word == "run" && is_shoal(program));
-        let (claimant, drain) =
-            (Claimant::new(client.clone(), terms), args.drain.or(is_outer.then_some(Duration::ZERO)));
+        let drain = args.drain.or((is_outer || stop_timeout::may_be_short()).then_some(Duration::ZERO));
+        let claimant = Claimant::new(client.clone(), terms);
         let readiness = Readiness::new(client.clone(), has_checks);
         let hold = Self { client, name: args.target.clone(), claimant, readiness, every: args.every, drain };
         let refused = match hold.first_claim().await {
