@@ -119,7 +119,7 @@ func repeat(ctx context.Context, pause time.Duration, failing bool, step func() 
 // signal.NotifyContext, the first signal no longer kills the process: shut down when stopped is done.
 func Register(name string, port int) (stopped context.Context, deregister func(), err error) {
 	id := fmt.Sprintf("%s-%d", name, port)
-	plain, killed := predecessor(id)
+	killed := hasOnlyKilledHolders(id)
 	path := fmt.Sprint("shoal/holders/", new(maphash.Hash).Sum64()>>1|1) // each Hash has a random seed
 	check := map[string]string{"CheckID": "service:" + id, "TTL": "10s", "DeregisterCriticalServiceAfter": "1h"}
 	service := map[string]any{"ID": id, "Name": name, "Port": port, "Check": check}
@@ -127,19 +127,17 @@ func Register(name string, port int) (stopped context.Context, deregister func()
 	claim := func(ctx context.Context, phase string) error {
 		body, _ := json.Marshal(map[string]any{
 			"Service": service, "Phase": phase, "PID": os.Getpid(), "Receipt": last.Receipt,
-			"PortClosed": killed && last.Receipt == nil, // ends their claims, which would outlast our drain
+			"PortClosed": killed, // ends their claims, which would outlast our drain
 		})
 		var next standing
 		if _, err := api(ctx, "PUT", path, body, &next); err != nil {
 			return err
-		} else if next.Role == "dismissed" && plain {
-			next = standing{} // that process deregisters this one too, and a claim without a receipt starts anew
-		} else if next.Role == "dismissed" && last.Role != next.Role {
-			log.Printf("shoal: %s was deregistered, and this process will not register it again", id)
+		} else if next.Role == "dismissed" {
+			next = standing{} // somebody has deregistered the instance, and a claim without a receipt registers it again
 		} else if next.Maintenance != "" && last.Maintenance != next.Maintenance {
 			log.Printf("shoal: %s is in maintenance until an operator turns it off: %q", id, next.Maintenance)
 		}
-		last = next
+		last, killed = next, false
 		return nil
 	}
 	running, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
@@ -169,20 +167,15 @@ func Register(name string, port int) (stopped context.Context, deregister func()
 	return stopped, func() { stop(); <-stopped.Done() }, nil
 }
 
-// predecessor reports who sends the instance's heartbeats: a process that is no holder, or only holders that were killed.
-func predecessor(id string) (plain, killed bool) {
+// hasOnlyKilledHolders reports whether the instance is held, but by no process that still runs.
+func hasOnlyKilledHolders(id string) (killed bool) {
 	var held []struct {
 		ID      string
 		Holders []struct{ PID int }
 	}
-	// The instance's own health would not tell, because an operator may have drained it for the deployment.
-	var passing map[string]any
-	filter := fmt.Sprintf(`ServiceID == %q and Type == "ttl" and Status == "passing"`, id)
-	_, err := api(context.Background(), "GET", "agent/checks?filter="+url.QueryEscape(filter), nil, &passing)
-	if err != nil || len(passing) == 0 {
-		return errors.Is(err, errRefused), false // a caller may have the right to register, but not to read
+	if _, err := api(context.Background(), "GET", "shoal/holders", nil, &held); err != nil {
+		return false
 	}
-	_, err = api(context.Background(), "GET", "shoal/holders", nil, &held)
 	for _, instance := range held {
 		if instance.ID == id {
 			killed = true
@@ -190,10 +183,9 @@ func predecessor(id string) (plain, killed bool) {
 				// A restarted container reuses its process IDs.
 				killed = killed && (holder.PID == os.Getpid() || isGone(holder.PID))
 			}
-			return false, killed
 		}
 	}
-	return err == nil, false
+	return killed
 }
 
 // isGone does without syscall.Kill, which would not compile on Windows.

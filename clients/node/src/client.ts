@@ -6,7 +6,7 @@ import { type Change, type HealthEntry, type Instance, rankedPath, readInstance 
 import { Choices } from "./choices.ts";
 import { claimFor, type RegisterOptions, ttlCheck } from "./definition.ts";
 import { UnknownServiceError } from "./errors.ts";
-import { predecessorOf } from "./predecessors.ts";
+import { hasOnlyKilledHolders } from "./predecessors.ts";
 import { Registration } from "./registration.ts";
 import { Route } from "./route.ts";
 import { AgentTransport, asJson, parse } from "./transport.ts";
@@ -75,7 +75,7 @@ export class Client {
   async register(name: string, port: number, options: RegisterOptions = {}): Promise<Registration> {
     const agent = this.#agent();
     const claim = claimFor(name, port, options);
-    return Registration.start(agent, claim, await predecessorOf(agent, claim.Service.ID, options.signal), options.signal);
+    return Registration.start(agent, claim, await hasOnlyKilledHolders(agent, claim.Service.ID, options.signal), options.signal);
   }
 
   /**

@@ -1,13 +1,7 @@
-// Finds out who keeps an instance alive before this process registers it.
-import { AccessDeniedError, AgentTimeoutError, NoAgentError } from "./errors.ts";
+// Finds out whether the holders of an instance were killed, before this process registers it.
+import { AgentTimeoutError, NoAgentError } from "./errors.ts";
 import { isRegistered } from "./shutdown.ts";
 import { type AgentTransport, parse } from "./transport.ts";
-
-/**
- * `plain`: perhaps a process that is no holder, and would dismiss all holders when it deregisters. `killed`: only holders whose processes are
- * gone, and that would keep the instance in lookups during this process's drain.
- */
-export type Predecessor = "plain" | "killed" | "other";
 
 /** The API's `Holding`. */
 interface HeldInstance {
@@ -25,19 +19,15 @@ function isRunning(pid: number, id: string): boolean {
   }
 }
 
-export async function predecessorOf(agent: AgentTransport, id: string, signal: AbortSignal | undefined): Promise<Predecessor> {
+/** Such holders would keep the instance in lookups during this process's drain. */
+export async function hasOnlyKilledHolders(agent: AgentTransport, id: string, signal: AbortSignal | undefined): Promise<boolean> {
   try {
-    // The instance's own health would not tell, because an operator may have drained it for the deployment.
-    const filter = encodeURIComponent(`ServiceID == ${JSON.stringify(id)} and Type == "ttl" and Status == "passing"`);
-    const checks = await agent.send({ path: `/v1/agent/checks?filter=${filter}`, signal });
-    if (!parse(checks.body, (byId: object) => Object.keys(byId).length)) return "other";
     const listed = await agent.send({ path: "/v1/shoal/holders", signal });
     const held = parse(listed.body, (all: HeldInstance[]) => all.find(({ ID }) => ID === id));
-    if (!held) return "plain";
-    return held.Holders.some(({ PID, Live }) => Live && isRunning(PID, id)) ? "other" : "killed";
+    const live = held?.Holders.filter(({ Live }) => Live) ?? [];
+    return live.length > 0 && !live.some(({ PID }) => isRunning(PID, id));
   } catch (error) {
     if (error instanceof NoAgentError || error instanceof AgentTimeoutError) throw error;
-    // A caller may have the right to register without the right to read.
-    return error instanceof AccessDeniedError ? "plain" : "other";
+    return false;
   }
 }

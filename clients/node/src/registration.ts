@@ -4,7 +4,6 @@ import { addAbortListener } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Claim } from "./definition.ts";
 import { AccessDeniedError, InvalidArgumentError, messageOf, NoAgentError, ShoalError, UnknownServiceError } from "./errors.ts";
-import type { Predecessor } from "./predecessors.ts";
 import { closeAtShutdown, noteClosed, type OpenRegistration } from "./shutdown.ts";
 import { type AgentRequest, type AgentTransport, asJson, parse } from "./transport.ts";
 
@@ -27,7 +26,7 @@ interface ClaimStanding {
 
 /**
  * A registered instance. It sends heartbeats, which do not keep the process alive, and survives restarts of the agent. Several
- * processes can hold one instance, such as the workers of `node:cluster`. An instance that somebody deregisters stays deregistered.
+ * processes can hold one instance, such as the workers of `node:cluster`. An instance that somebody deregisters is registered again.
  */
 export class Registration implements AsyncDisposable {
   readonly #agent: AgentTransport;
@@ -37,8 +36,6 @@ export class Registration implements AsyncDisposable {
   #id: string;
   #standing: ClaimStanding | undefined;
   #isFailing = false;
-  /** Each process that has registered without a claim deregisters the shared instance when it stops. */
-  #outlastsDeregistration = false;
   #closed: Promise<void> | undefined;
   #abortListener: Disposable | undefined;
 
@@ -56,16 +53,14 @@ export class Registration implements AsyncDisposable {
     this.close = this.close.bind(this);
   }
 
-  /** @internal */
-  static async start(agent: AgentTransport, claim: Claim, predecessor: Predecessor, signal: AbortSignal | undefined): Promise<Registration> {
+  /** With `endsOthers`, the port's other holders count only after their next heartbeat. @internal */
+  static async start(agent: AgentTransport, claim: Claim, endsOthers: boolean, signal: AbortSignal | undefined): Promise<Registration> {
     signal?.throwIfAborted();
     const registration = new Registration(agent, claim);
-    registration.#outlastsDeregistration = predecessor === "plain";
     // The agent can have the instance before its response arrives.
     closeAtShutdown(registration.#atShutdown);
     try {
-      // After the report of a closed port, its other holders count only after their next heartbeat.
-      await registration.#sendClaim({ signal }, predecessor === "killed");
+      await registration.#sendClaim({ signal }, endsOthers);
     } catch (error) {
       const isRefused = error instanceof InvalidArgumentError || error instanceof AccessDeniedError;
       if (!isRefused && !(error instanceof NoAgentError)) void agent.send({ ...registration.#release, isBackground: true }).catch(() => {});
@@ -99,13 +94,13 @@ export class Registration implements AsyncDisposable {
     const advice = response.headers["x-shoal-warning"];
     if (advice && !before) this.#agent.warn(`${id}: ${advice}`);
     if (this.#closed) return;
-    if (Receipt.Dismissed && Receipt.Dismissed !== "critical-too-long" && this.#outlastsDeregistration && before) {
+    // A process that shares the instance without being a holder deregisters it when it stops.
+    if (Receipt.Dismissed && Receipt.Dismissed !== "critical-too-long" && before) {
       this.#standing = undefined;
       return this.#sendClaim(options);
     }
     if (Receipt.Dismissed && !before?.Receipt.Dismissed) {
-      const why = Receipt.Dismissed === "critical-too-long" ? "because a check was critical for too long" : "by somebody else";
-      this.#agent.warn(`${id} was deregistered ${why}, and will not be registered again`);
+      this.#agent.warn(`${id} was deregistered because a check was critical for too long, and will not be registered again`);
     }
     if (Maintenance && Maintenance !== before?.Maintenance) {
       this.#agent.warn(`${id} is in maintenance until an operator turns it off: ${JSON.stringify(Maintenance)}`);

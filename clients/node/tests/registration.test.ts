@@ -58,7 +58,7 @@ test("registering fails without an agent, or with a value that the agent refuses
   await assert.rejects(client.register("web", 80), NoAgentError);
 });
 
-test("heartbeats outlast the agent, a drain outlasts the program, and a deregistration stays", async (t) => {
+test("heartbeats outlast the agent, and a drain outlasts the program", async (t) => {
   const { host, client, warnings } = await startHost(t);
   const first = await client.register("web", 80, { ttl: 1000 });
   await host.killAgent();
@@ -71,9 +71,6 @@ test("heartbeats outlast the agent, a drain outlasts the program, and a deregist
   await using _ = await client.register("web", 80);
 
   assert.deepEqual(await statuses(client), ["maintenance"]);
-  await shoal(host, "deregister", "web-80");
-  await eventually(() => assert.match(warnings.at(-1), /web-80 was deregistered by somebody else/));
-  assert.deepEqual(await statuses(client), []);
 });
 
 test("a plain registration at the same port does not take the holders with it", async (t) => {
@@ -85,6 +82,17 @@ test("a plain registration at the same port does not take the holders with it", 
     await client.deregisterService("web-80");
     await eventually(async () => assert.deepEqual([first.id, await statuses(client)], ["web-80", ["passing"]]));
   }
+});
+
+test("every worker registers again after a deregistration", async (t) => {
+  const { host, client } = await startHost(t);
+  const first = await client.register("web", 80);
+  await using _ = await client.register("web", 80);
+  await first.close();
+
+  await shoal(host, "deregister", "web-80");
+
+  await eventually(async () => assert.deepEqual(await statuses(client), ["passing"]));
 });
 
 test("a plain registration on a drained host does not take the holders with it either", async (t) => {

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from system.harness import PATIENCE_S, ROOT, Page, poll, poll_equal, programs
+from system.harness import PATIENCE_S, ROOT, Page, poll_equal, programs
 from system.harness.agents import endpoints
 from system.harness.api import Api, UnixConnection
 
@@ -235,12 +235,8 @@ def test_plain_registration_on_a_drained_host_does_not_take_the_holder_with_it(s
     poll_equal("the instances", lambda: agent.instances("cart"), CART)
 
 
-def test_deregistered_instance_stays_away_until_a_new_process_registers(sandbox, start):
+def test_deregistered_instance_is_registered_again(sandbox, start):
     agent = start_system_agent(sandbox)
-    log = start().process.stderr
-    sandbox.run("shoal", "deregister", "cart-8080")
-    poll("the caller logs", lambda: select.select([log], [], [], 0)[0])
-    assert "cart-8080 was deregistered" in log.readline()
-    assert agent.instances("cart") == []
     start()
-    assert agent.instances("cart") == CART
+    sandbox.run("shoal", "deregister", "cart-8080")
+    poll_equal("the instances", lambda: agent.instances("cart"), CART)
