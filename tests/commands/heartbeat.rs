@@ -37,6 +37,18 @@ fn in_session(command: &Command) -> Command {
     session
 }
 
+/// The same command as the main process of a systemd unit.
+fn under_systemd(command: &Command) -> Command {
+    let mut unit = Command::new("sh");
+    unit.args(["-c", r#"SYSTEMD_EXEC_PID=$$ exec "$@""#, "sh"])
+        .arg(command.get_program())
+        .args(command.get_args());
+    for (name, _) in shoal().get_envs() {
+        unit.env_remove(name);
+    }
+    unit
+}
+
 /// A script that runs until the file exists.
 fn until(path: &Path) -> String {
     format!("while ! test -e {}; do sleep 0.02; done", path.display())
@@ -93,7 +105,7 @@ fn default_drain_lasts_only_while_another_instance_takes_the_traffic() {
         let agent = place.start("one", &["--enable-script-checks"]);
         let mut flags = vec!["--id=own", "--port=9", "--check-script=true", "--interval=1s"];
         flags.extend(more);
-        let mut running = Running::start(&mut heartbeat(&agent, &flags, "exec sleep 600"));
+        let mut running = Running::start(&mut under_systemd(&heartbeat(&agent, &flags, "exec sleep 600")));
         agent.get_until("/v1/shoal/resolve/web", |found| found[0]["id"] == "own");
         if let Some(fields) = other {
             agent.put(
@@ -130,12 +142,13 @@ fn default_drain_lasts_only_while_another_instance_takes_the_traffic() {
 }
 
 #[test]
-fn server_keeps_the_whole_stop_timeout_of_supervisord() {
+fn only_the_main_process_of_a_unit_drains_by_default() {
     let place = Place::new();
     let agent = place.start("one", &["--enable-script-checks"]);
     agent.put("/v1/agent/service/register", r#"{"Name": "web", "ID": "other", "Port": 10}"#);
     let mut command = heartbeat(&agent, &["--port=8", "--check-script=true"], "exec sleep 600");
-    let mut running = Running::start(command.env("SUPERVISOR_ENABLED", "1"));
+    // A script or another supervisor inherits this variable from its own unit.
+    let mut running = Running::start(command.env("SYSTEMD_EXEC_PID", std::process::id().to_string()));
     agent.get_until("/v1/shoal/resolve/web", |found| found[1].is_object());
     let began = std::time::Instant::now();
 
@@ -164,7 +177,7 @@ fn nested_commands_drain_together_and_only_if_each_name_has_a_substitute() {
             ]);
             command.arg("--socket").arg(agent.socket()).arg("--");
         }
-        let mut running = Running::start(command.args(["sleep", "600"]));
+        let mut running = Running::start(&mut under_systemd(command.args(["sleep", "600"])));
         agent.get_until("/v1/shoal/resolve/web", |found| found[1].is_object());
         let began = std::time::Instant::now();
 

@@ -73,7 +73,6 @@ pub(crate) fn shoal() -> Command {
             command.env_remove(name);
         }
     }
-    command.env_remove("SUPERVISOR_ENABLED").env_remove("NOMAD_ALLOC_ID");
     command.env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
     command
 }

@@ -56,7 +56,9 @@ class WebInstance:
     def start(host: Host, port: int = BLUE_PORT, flags: Sequence[str] = ()) -> "WebInstance":
         """Returns once `shoal wait` does. `flags` are for `shoal run`."""
         server = [sys.executable, str(SERVER), str(port)]
-        process = host.spawn(f"web-{port}", "shoal", "run", "web", "--port", str(port), *flags, "--", *server)
+        command = "shoal", "run", "web", "--port", str(port), *flags, "--", *server
+        # As under systemd, where the default drain applies.
+        process = host.spawn(f"web-{port}", "sh", "-c", 'SYSTEMD_EXEC_PID=$$ exec "$@"', "sh", *command)
         host.run("shoal", "wait", "web", "--port", str(port), "--pid", str(process.pid))
         return WebInstance(host, port, flags, process)
 

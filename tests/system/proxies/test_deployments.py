@@ -1,4 +1,4 @@
-"""A deployment that follows the manual and passes no flags loses no request."""
+"""A deployment under systemd that passes no flags loses no request."""
 
 import time
 

@@ -97,7 +97,7 @@ pub(crate) struct Heartbeat {
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     pub(super) ttl: Option<Duration>,
 
-    /// With -- CMD: how long to wait between draining the instance and signalling CMD [default: up to 3s, while another instance takes the traffic; 0s as a container's command, and under supervisord or Nomad]
+    /// With -- CMD: how long to wait between draining the instance and signalling CMD [default: under systemd up to 3s, while another instance takes the traffic; otherwise 0s]
     #[arg(long, value_name = "DURATION", value_parser = args::duration_or_zero)]
     pub(super) drain: Option<Duration>,
 

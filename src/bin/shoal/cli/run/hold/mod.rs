@@ -4,9 +4,7 @@
 //! come: [`readiness`] finds out when it can serve.
 
 mod port;
-mod predecessor;
 mod readiness;
-mod stop_timeout;
 mod substitutes;
 
 use crate::cli::register::print_warning;
@@ -16,7 +14,6 @@ use crate::console::output::Output;
 use futures_util::future::LocalBoxFuture;
 use nix::sys::signal::Signal;
 pub(in crate::cli) use port::is_served_by;
-use predecessor::HandoverSocket;
 use readiness::Readiness;
 use shoal::client::{
     Address, ClaimPhase, ClaimTerms, Claimant, Client, Error, ListenerOwner, Service, default_socket_path,
@@ -29,8 +26,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::error::Elapsed;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 /// Default TTL of the registration.
 const TTL: Duration = Duration::from_secs(10);
@@ -53,8 +49,6 @@ pub(in crate::cli) enum CommandEnd {
 /// The instance that this command keeps registered.
 pub(in crate::cli) struct Hold {
     client: Client,
-    /// As on the command line.
-    name: String,
     claimant: Claimant,
     readiness: Readiness,
     /// The interval of heartbeats, if it is not the default.
@@ -95,11 +89,11 @@ impl Hold {
         let terms = ClaimTerms { service, chooses_id, attaches, phase: ClaimPhase::Starting, status, note };
         // If one server has several names, they all drain while the innermost `shoal run` waits.
         let is_outer = matches!(&args.command[..], [program, word, ..] if word == "run" && is_shoal(program));
-        let drain = args.drain.or((is_outer || stop_timeout::may_be_short()).then_some(Duration::ZERO));
+        let drain = args.drain.or((is_outer || !is_run_by_systemd()).then_some(Duration::ZERO));
         let claimant = Claimant::new(client.clone(), terms);
         let readiness = Readiness::new(client.clone(), has_checks);
-        let hold = Self { client, name: args.target.clone(), claimant, readiness, every: args.every, drain };
-        let refused = match hold.first_claim().await {
+        let hold = Self { client, claimant, readiness, every: args.every, drain };
+        let refused = match timeout(REGISTER_MAX, hold.first_claim()).await {
             Ok(Ok(())) => None,
             Ok(Err(error)) if is_temporary(&error) || (args.start_without_agent && is_down(&error)) => {
                 Some(error.to_string())
@@ -133,22 +127,12 @@ impl Hold {
         }
     }
 
-    async fn first_claim(&self) -> Result<Result<(), Error>, Elapsed> {
-        if let Err(error) = timeout(REGISTER_MAX, self.claimant.claim()).await? {
-            return Ok(Err(error));
+    async fn first_claim(&self) -> Result<(), Error> {
+        self.claimant.claim().await?;
+        if self.readiness.is_ready_before_start(&self.claimant).await {
+            self.claimant.claim().await?;
         }
-        if let Some(socket) = self.handover_socket() {
-            socket.wait_for_predecessor(DEFAULT_DRAIN_MAX).await;
-        }
-        timeout(REGISTER_MAX, async {
-            let is_ready = self.readiness.is_ready_before_start(&self.claimant).await;
-            if is_ready { self.claimant.claim().await } else { Ok(()) }
-        })
-        .await
-    }
-
-    fn handover_socket(&self) -> Option<HandoverSocket> {
-        Some(HandoverSocket::new(&self.name, self.claimant.standing()?.port))
+        Ok(())
     }
 
     /// Sends heartbeats, and reports when the command is ready.
@@ -170,8 +154,6 @@ impl Hold {
         // Somebody who presses Ctrl-C does not want to wait.
         let may_wait =
             self.drain.is_none() && signal != Signal::SIGINT && self.claimant.phase() == ClaimPhase::Ready;
-        let successors =
-            self.handover_socket().filter(|_| may_wait).and_then(|socket| socket.delay_successors());
         let drain = async {
             self.claimant.advance(ClaimPhase::Draining, ListenerOwner::Unknown);
             // Afterwards, the instance may show another holder.
@@ -200,9 +182,6 @@ impl Hold {
                 }
                 (None, None) => {}
             }
-            if let Some(successors) = successors {
-                successors.send(Instant::now()).ok();
-            }
         })
     }
 
@@ -228,6 +207,12 @@ impl Hold {
             ));
         }
     }
+}
+
+/// Only systemd is known to have time for a drain that nobody has asked for: it waits for the exit, by default for 90 s. Other supervisors
+/// send SIGKILL within ten seconds, and scripts start the next version after a fixed pause. A nested command gets the variable from the outer one.
+fn is_run_by_systemd() -> bool {
+    std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|pid| pid.parse() == Ok(std::process::id()))
 }
 
 fn is_shoal(program: &OsString) -> bool {
