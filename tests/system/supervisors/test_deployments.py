@@ -58,6 +58,22 @@ def test_deployments_and_log_rotations_fail_no_request_and_leave_no_process(netw
     deploy_and_rotate(supervisor, setting("rounds", 10))
 
 
+def test_unit_without_the_flag_drains_while_the_next_version_serves(network, shoal):
+    host = WebHost(network, shoal, GUNICORN)
+    systemd = Systemd(host)
+    systemd.write_unit()
+    host.shell("sed -i -E 's/ --drain [0-9]+s//' /etc/systemd/system/web@.service")
+    host.shell(f"systemctl start web@{BLUE} web@{GREEN}")
+    poll_equal("instances", lambda: len(instances(host.agent)), 2)
+    began = time.monotonic()
+
+    host.shell(f"systemctl stop --no-block web@{BLUE}")
+
+    host.wait_for_only(GREEN)
+    poll("the old version closes its port", lambda: not host.run("ss", "-Hltn", f"sport = {BLUE}"))
+    assert time.monotonic() - began >= 3
+
+
 def test_gunicorn_notifies_systemd_of_its_readiness(network, shoal):
     systemd = Systemd(WebHost(network, shoal, GUNICORN))
     systemd.install("Type=notify\n")
