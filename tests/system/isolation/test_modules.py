@@ -235,7 +235,8 @@ def test_process_with_a_plain_registration_does_not_take_its_successor_with_it(c
 
     run_on(a, "shoal", "deregister", "cart-8080")
 
-    assert a.client.resolve("cart") == [(a.ip, 8080)]
+    # Both share the ID, so the instance returns with the successor's next heartbeat.
+    poll_equal("the instances", lambda: a.client.resolve("cart"), [(a.ip, 8080)])
 
 
 def test_heartbeats_and_the_list_outlast_a_crash_of_the_agent(cluster, start):
@@ -261,7 +262,7 @@ def test_follows_on_after_a_hung_connection_an_error_and_a_lower_index(user, sta
             self.wfile.write(b'HTTP/1.0 200 OK\r\n\r\n{"Receipt": {"ID": "cart"}, "TTLSeconds": 10}')
 
         def do_GET(self):
-            if self.path.startswith("/v1/agent/"):
+            if not self.path.startswith("/v1/health/"):
                 self.wfile.write(b"HTTP/1.0 404 -\r\n\r\n")
                 return
             asked.append(int(self.path.rpartition("index=")[2]))
