@@ -6,7 +6,7 @@ use super::running::RunningSystem;
 use super::verdict::ProbeResult;
 use crate::console::table::{cut, on_one_line};
 use crate::sandbox::directory::SandboxDescription;
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -15,6 +15,7 @@ use hyper_util::rt::TokioIo;
 use shoal::client::LookupPurpose;
 use shoal_client::PendingBalancer;
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -32,6 +33,9 @@ const EVERY: Duration = Duration::from_millis(100);
 /// If a probe is sent that much too late, the machine is overloaded, and its failures say nothing about the application.
 const LATE: Duration = Duration::from_secs(1);
 const ERROR_CHARS_MAX: usize = 200;
+/// A forward accepts every connection, and resets it if the host refuses. Whether the probe notices that while it connects or while
+/// it waits for the response is chance, so both have one message.
+const NO_CONNECTION: &str = "the connection was refused or closed";
 /// Runs the command `$0` for each number that it reads, and prints the number, the exit status and the end of the output. One such
 /// process serves all probes, because entering a host costs more than most of them.
 const COMMAND_LOOP: &str = r#"set -f; while read -r number; do
@@ -216,11 +220,14 @@ async fn request(method: &http::Method, uri: &http::Uri, forward: SocketAddr) ->
     if !method.is_safe() {
         request = request.header(http::header::CONTENT_LENGTH, 0);
     }
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(TcpStream::connect(forward).await?)).await?;
+    let stream = TcpStream::connect(forward).await.map_err(|error| match error.kind() {
+        ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset => anyhow!(NO_CONNECTION),
+        _ => error.into(),
+    })?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let exchange = async move {
         let response = sender.send_request(request.body(Empty::<Bytes>::new())?).await;
-        let (head, mut body) = response.ok().context("the connection was refused or closed")?.into_parts();
+        let (head, mut body) = response.ok().context(NO_CONNECTION)?.into_parts();
         let mut start = Vec::new();
         while let Some(frame) = body.frame().await {
             let data = frame.ok().context("the response was cut short")?.into_data().unwrap_or_default();
@@ -242,5 +249,52 @@ async fn request(method: &http::Method, uri: &http::Uri, forward: SocketAddr) ->
     tokio::select! {
         result = exchange => result,
         never = drive => never,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sandbox::isolation::loopback;
+    use futures_util::FutureExt as _;
+    use tokio::io::AsyncReadExt as _;
+    use tokio::net::{TcpListener, TcpSocket};
+
+    async fn failure(address: SocketAddr) -> String {
+        let uri = http::Uri::from_static("http://web/");
+        format!("{:#}", request(&http::Method::GET, &uri, address).await.unwrap_err())
+    }
+
+    #[tokio::test]
+    async fn refusal_is_reported_as_no_connection() {
+        let closed = TcpSocket::new_v4().unwrap();
+        closed.bind(loopback(0)).unwrap();
+
+        assert_eq!(failure(closed.local_addr().unwrap()).await, NO_CONNECTION);
+    }
+
+    #[tokio::test]
+    async fn reset_before_the_probe_has_seen_its_connection_is_reported_as_no_connection() {
+        let listener = std::net::TcpListener::bind(loopback(0)).unwrap();
+        let mut probe = std::pin::pin!(failure(listener.local_addr().unwrap()));
+        assert_eq!(probe.as_mut().now_or_never(), None);
+
+        let (accepted, _) = listener.accept().unwrap();
+        socket2::SockRef::from(&accepted).set_linger(Some(Duration::ZERO)).unwrap();
+        drop(accepted);
+
+        assert_eq!(probe.await, NO_CONNECTION);
+    }
+
+    #[tokio::test]
+    async fn reset_after_the_request_is_reported_as_no_connection() {
+        let listener = TcpListener::bind(loopback(0)).await.unwrap();
+        let reset = async {
+            let (mut accepted, _) = listener.accept().await.unwrap();
+            accepted.read_u8().await.unwrap();
+            accepted.set_zero_linger().unwrap();
+        };
+
+        assert_eq!(tokio::join!(failure(listener.local_addr().unwrap()), reset).0, NO_CONNECTION);
     }
 }
