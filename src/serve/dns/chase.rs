@@ -7,7 +7,7 @@ use super::query::rtype;
 use super::responder::DnsContext;
 use super::service::{RECORD_BYTES_MIN, records_to_choose};
 use domain::base::Message;
-use domain::base::iana::Rtype;
+use domain::base::iana::{Rcode, Rtype};
 use domain::rdata::{A, Aaaa, Cname};
 use rand::rngs::SmallRng;
 use std::net::IpAddr;
@@ -62,7 +62,7 @@ pub(super) fn chase(
         let Some(found) = context.records_of(service, tag, wanted) else { break };
         let addresses =
             found.choose_ips(records_to_choose(context, RECORD_BYTES_MIN), rng, |ip| address(ip, found.ttl));
-        let (true, Some(next)) = (addresses.is_empty(), found.hosts.first()) else {
+        let (true, Some(next)) = (addresses.is_empty(), found.hosts.first().map(|host| &host.name)) else {
             records.extend(addresses);
             break;
         };
@@ -95,6 +95,11 @@ pub(super) fn question(host: &[u8], wanted: WantedRecords) -> Vec<u8> {
     out.extend_from_slice(&rtype.to_be_bytes());
     out.extend_from_slice(&[0, 1]);
     out
+}
+
+/// Whether a recursor's response says that the name exists, even if it has no address of the requested type.
+pub(super) fn knows_name(message: &[u8]) -> bool {
+    Message::from_slice(message).is_ok_and(|message| message.header().rcode() == Rcode::NOERROR)
 }
 
 /// Returns the addresses and aliases in a recursor's response about `host`.

@@ -123,6 +123,23 @@ impl PartialEq for SrvTarget {
     }
 }
 
+/// A host name that an instance has as its address.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct HostTarget {
+    pub(super) name: Arc<[u8]>,
+    /// The address of the instance's node, if this is the node's name and has no domain. Java's frameworks register such names,
+    /// and often no resolver knows them. A resolver that does takes precedence, because the name can lead to another network.
+    pub(super) fallback: Option<IpAddr>,
+}
+
+impl HostTarget {
+    fn new(name: Box<[u8]>, node: &Node) -> Self {
+        let own = node.record.name.as_str();
+        let is_own = !own.contains('.') && name::host(own).is_some_and(|own| own.eq_ignore_ascii_case(&name));
+        Self { name: name.into(), fallback: is_own.then(|| node.record.addr.ip()) }
+    }
+}
+
 /// The TXT records of a node.
 #[derive(Debug)]
 pub(super) struct PreparedNode {
@@ -137,7 +154,7 @@ struct RecordPiece {
     has_healthy: bool,
     has_primary: bool,
     ips: Vec<IpAddr>,
-    hosts: Vec<Arc<[u8]>>,
+    hosts: Vec<HostTarget>,
     targets: Vec<SrvTarget>,
 }
 
@@ -153,7 +170,7 @@ impl RecordPiece {
             match RecordTarget::of(found, wanted, view, options) {
                 Some(target) if wanted == WantedRecords::Srv => piece.add_target(found, target, options),
                 Some(RecordTarget::Node(ip) | RecordTarget::Ip(ip)) => piece.ips.push(ip),
-                Some(RecordTarget::Host(host)) => piece.hosts.push(host.into()),
+                Some(RecordTarget::Host(host)) => piece.hosts.push(HostTarget::new(host, found.node)),
                 None => {}
             }
         }
@@ -188,7 +205,7 @@ pub(super) struct ServiceRecords {
     pub(super) has_primary: bool,
     pub(super) ttl: u32,
     /// Distinct host names, of instances that have a host name as their address.
-    pub(super) hosts: Vec<Arc<[u8]>>,
+    pub(super) hosts: Vec<HostTarget>,
     kept: KeptLookup<Arc<RecordPiece>>,
     pieces: Vec<Arc<RecordPiece>>,
     /// The distinct addresses or SRV records, in the order of the last response: each as a piece and a place in it.
@@ -228,7 +245,7 @@ impl ServiceRecords {
                 },
             ),
         };
-        let hosts = distinct(&pieces, |piece| &piece.hosts, |host| xxh3_64(host)).into_iter();
+        let hosts = distinct(&pieces, |piece| &piece.hosts, |host| xxh3_64(&host.name)).into_iter();
         Some(Self {
             has_healthy: pieces.iter().any(|piece| piece.has_healthy),
             has_primary: pieces.iter().any(|piece| piece.has_primary),
@@ -237,7 +254,7 @@ impl ServiceRecords {
                 .next()
                 .unwrap_or_default()
                 .to_lowercase()),
-            hosts: hosts.map(|(piece, at)| Arc::clone(&pieces[piece as usize].hosts[at as usize])).collect(),
+            hosts: hosts.map(|(piece, at)| pieces[piece as usize].hosts[at as usize].clone()).collect(),
             not_flapping: order.partition_point(|(piece, _)| !pieces[*piece as usize].is_flapping),
             order: Mutex::new(order),
             kept,

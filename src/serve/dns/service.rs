@@ -71,11 +71,17 @@ fn with_records<'a>(
     let plan = match context.query.rtype {
         rtype::SRV => srv(context, found, rng),
         rtype::A | rtype::AAAA | rtype::ANY => {
-            let plan = addresses(context, found, rng);
+            let mut plan = addresses(context, found, rng);
             if plan.answers.is_empty()
                 && let Some(host) = found.hosts.choose(rng)
             {
-                return alias(context, host, found.ttl, wanted, &mut work.chased, rng);
+                let is_unknown = context.resolved.is_some_and(|message| !chase::knows_name(message));
+                let Some(ip) = host.fallback.filter(|_| is_unknown) else {
+                    return alias(context, &host.name, found.ttl, wanted, &mut work.chased, rng);
+                };
+                if wanted.accepts(ip) {
+                    plan.answers.push(DnsRecord::new(NameRef::Asked, found.ttl, Data::Ip(ip)));
+                }
             }
             plan
         }

@@ -542,16 +542,45 @@ fn resolves_named_ports_and_service_names_with_dots() {
 fn instance_with_its_own_name_as_address_is_at_its_node() {
     let mut world = World::empty(Options::default());
     world.node("n1", "10.9.0.1", MemberStatus::Alive, &[]);
-    for (name, address) in [
-        ("a", "a.service.consul"),
-        ("b", "B.service.dc1.consul."),
-        ("c.d", "c.d.service.consul"),
-        ("e", "n1"),
-        ("f", "N1."),
-    ] {
+    for (name, address) in
+        [("a", "a.service.consul"), ("b", "B.service.dc1.consul."), ("c.d", "c.d.service.consul")]
+    {
         world.service("n1", service(name, name, address, 1));
         let answers = world.dig(&format!("{name}.service.consul A")).answers;
         assert_eq!(answers, [format!("{name}.service.consul 0 IN A 10.9.0.1")]);
+    }
+}
+
+#[test]
+fn node_address_stands_for_the_nodes_short_name_only_if_no_resolver_knows_that() {
+    use crate::serve::dns::answer_with;
+    use domain::base::iana::Rcode;
+
+    for (node, address, has_fallback) in
+        [("n1", "n1", true), ("n1", "N1.", true), ("n1", "n2", false), ("n1.example", "n1.example", false)]
+    {
+        let mut world = World::empty(Options::default());
+        world.node(node, "10.9.0.1", MemberStatus::Alive, &[]);
+        world.service(node, service("web", "web", address, 1));
+        for (rtype, own, other) in [("A", Some("10.9.0.1"), Some("192.168.7.1")), ("AAAA", None, None)] {
+            let (message, transport) = question(&format!("web.service.consul {rtype}"));
+            let (Reply::Resolve(asked), _) = world.send(&message, transport) else { panic!("{address}") };
+            let mut data = |resolved: &[u8]| -> Vec<String> {
+                let (_, out) = world.send_with(&message, transport, Some(resolved));
+                let answers = super::world::Response::new(&out).answers;
+                answers.iter().map(|record| record.rsplit(' ').next().unwrap().to_lowercase()).collect()
+            };
+            let alias = address.trim_end_matches('.').to_lowercase();
+
+            let known = answer_with(&asked, ["192.168.7.1".parse().unwrap()].into_iter()).unwrap();
+            assert_eq!(data(&known), Vec::from_iter([alias.as_str()].into_iter().chain(other)));
+
+            let asked = Message::from_slice(&asked).unwrap();
+            let denied = MessageBuilder::new_vec().start_answer(asked, Rcode::NXDOMAIN).unwrap().finish();
+            let expected = Vec::from_iter(if has_fallback { own } else { Some(alias.as_str()) });
+            assert_eq!(data(&denied), expected, "{address} {rtype}");
+            assert_eq!(data(&[]), expected, "{address} {rtype}");
+        }
     }
 }
 

@@ -1,7 +1,6 @@
 //! The address at which a caller reaches an instance.
 
 use super::FoundInstance;
-use shoal_protocol::model::is_loopback;
 use std::net::{IpAddr, SocketAddr};
 
 /// The addresses that a caller can use.
@@ -22,7 +21,7 @@ pub enum AddressFamily {
 /// The address of an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InstanceAddress<'a> {
-    /// The instance has no address other than its node's name, and uses this one of its node.
+    /// The instance has no address of its own, and uses this one of its node.
     Node(IpAddr),
     /// An IP address.
     Ip(IpAddr),
@@ -64,11 +63,7 @@ impl<'a> FoundInstance<'a> {
             AddressFamily::Any => ["lan_ipv6", "lan_ipv4"].iter().find_map(tagged),
             AddressFamily::Ipv4 => tagged(&"lan_ipv4"),
             AddressFamily::Ipv6 => tagged(&"lan_ipv6"),
-            AddressFamily::Socket
-                if self.record.address.is_empty() || matches!(own, InstanceAddress::Ip(_)) =>
-            {
-                None
-            }
+            AddressFamily::Socket if own.ip().is_some() => None,
             AddressFamily::Socket => {
                 ["lan_ipv4", "lan_ipv6"].iter().filter_map(tagged).find(|it| it.ip().is_some())
             }
@@ -83,12 +78,7 @@ impl<'a> FoundInstance<'a> {
     }
 
     fn parse(&self, address: &'a str) -> InstanceAddress<'a> {
-        // Java's frameworks register their host's name, which no name server knows without a domain. With one, the name can
-        // lead to another network than the node's address does.
-        let name = address.trim_suffix('.');
-        let is_own_name =
-            name.eq_ignore_ascii_case(self.node.record.name.as_str()) && !name.contains(['.', ':']);
-        if address.is_empty() || (is_own_name && !is_loopback(address)) {
+        if address.is_empty() {
             return InstanceAddress::Node(self.node.record.addr.ip());
         }
         let bare = address.strip_circumfix('[', ']').unwrap_or(address);
