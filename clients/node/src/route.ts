@@ -1,13 +1,15 @@
 // Which socket a client uses, and how long it waits for an agent that has gone away.
 //
 // The default follows from the environment by the same rules as in the agent, so that both agree without any configuration.
-import { lstatSync, realpathSync, type Stats, statSync } from "node:fs";
-import { dirname } from "node:path";
+import { lstatSync, readlinkSync, type Stats, statSync } from "node:fs";
+import { dirname, isAbsolute } from "node:path";
 import { splitAddress } from "./address.ts";
 import { AccessDeniedError, NoAgentError } from "./errors.ts";
 
 const SYSTEM_SOCKET = "/run/shoal/agent.sock";
 const OUTAGE_MS_MAX = 1800;
+/** As in Linux. */
+const SYMBOLIC_LINKS_MAX = 40;
 
 /** Returns a variable without the quotes that some programs keep when they read variables from a file. */
 function variable(name: string): string {
@@ -46,11 +48,17 @@ function noSocketAt(path: string): NoAgentError {
   return noAgentAt(path, new Error("no such socket"));
 }
 
+/** Follows symbolic links. Unlike `realpathSync`, it does not need the last file, which a stopping agent removes at any moment. */
+function finalTarget(path: string, links = 0): string {
+  if (links === SYMBOLIC_LINKS_MAX || !describe(path)?.isSymbolicLink()) return path;
+  const target = readlinkSync(path);
+  return finalTarget(isAbsolute(target) ? target : `${dirname(path)}/${target}`, links + 1);
+}
+
 /** An agent writes to its socket's lock file when it stops for a restart. */
 function isRestarting(address: string): boolean {
-  const socket = address.replace(/^unix:/, "");
   try {
-    const lock = statSync(`${describe(socket) ? realpathSync(socket) : socket}.lock`);
+    const lock = statSync(`${finalTarget(address.replace(/^unix:/, ""))}.lock`);
     return lock.size > 0 && Math.abs(Date.now() - lock.mtimeMs) < OUTAGE_MS_MAX;
   } catch {
     return false;

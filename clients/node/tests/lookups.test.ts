@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { symlinkSync } from "node:fs";
 import { createServer } from "node:net";
-import { join } from "node:path";
+import { join, relative } from "node:path";
 import test from "node:test";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
@@ -118,6 +119,21 @@ test("a list starts without an agent, warns once, and keeps its instances in the
 
 test("an announced restart fails no lookup", async (t) => {
   const { host, client } = await startHost(t);
+  await put(host, 1);
+  let isRestarting = true;
+  const restarted = host.restartAgent().then(() => {
+    isRestarting = false;
+  });
+  while (isRestarting) assert.deepEqual(await client.resolve("web"), ["127.0.0.1:1"]);
+  await restarted;
+});
+
+test("an announced restart fails no lookup through symbolic links, which lead nowhere meanwhile", async (t) => {
+  const { host } = await startHost(t);
+  const directory = temporaryDirectory(t);
+  symlinkSync(relative(directory, host.socket), join(directory, "inner"));
+  symlinkSync(join(directory, "inner"), join(directory, "outer"));
+  const client = new Client({ address: join(directory, "outer") });
   await put(host, 1);
   let isRestarting = true;
   const restarted = host.restartAgent().then(() => {
