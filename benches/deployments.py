@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures what deployments and restarts cost callers, and prints tables for docs/performance.md. Needs root.
+"""Measures what deployments and restarts cost callers, and prints tables for docs/internals/results.md. Needs root.
 
 Each scenario gets a new cluster, in which all routes carry POSTs at a fixed rate while `shoal run` commands stop and
 start. Deployments and stops should fail no request, because a healthy server runs all the time. A restart of all

@@ -3,7 +3,7 @@
 //!     cargo run --example worker_pool
 //!
 //! The coordinator is the live member with the lowest name, on the side that has the majority. This is no election: for
-//! a moment there can be two, or none (docs/embedding.md). So it must do no harm if a task runs twice.
+//! a moment there can be two, or none (docs/integrations/embedding.md). So it must do no harm if a task runs twice.
 
 #![allow(clippy::print_stdout, reason = "an example prints")]
 

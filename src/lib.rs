@@ -83,7 +83,7 @@
 //! The public API is [`client`], [`node`], [`testing`], and the names and calls on this page. Of [`sim`] and
 //! [`agent::Shell`], it is only the calls that their own pages show. Everything else can change in any version.
 //!
-//! `docs/protocol.md` specifies the messages between agents. `README.md` is the index of all other
+//! `docs/internals/protocol.md` specifies the messages between agents. `README.md` is the index of all other
 //! documentation.
 
 #![cfg_attr(
@@ -153,5 +153,5 @@ pub mod model {
 
 /// Compiles the examples of the page about embedded nodes.
 #[cfg(all(doctest, feature = "node"))]
-#[doc = include_str!("../docs/embedding.md")]
+#[doc = include_str!("../docs/integrations/embedding.md")]
 struct Embedding;

@@ -1,4 +1,4 @@
-"""The service's instances, and the proxies as docs/rendering.md sets them up."""
+"""The service's instances, and the proxies as docs/integrations/rendering.md sets them up."""
 
 import shlex
 import subprocess
@@ -42,7 +42,7 @@ def start_haproxy(host: Any, directory: Path, port: int) -> None:
 def start_nginx(host: Any, directory: Path, port: int) -> None:
     """Starts nginx with the example's upstreams and the guide's `location`, and a renderer that reloads it."""
     upstreams = directory / "upstreams.conf"
-    blocks = Page.read("docs/rendering.md").blocks("nginx")
+    blocks = Page.read("docs/integrations/rendering.md").blocks("nginx")
     (location,) = (block for block in blocks if block.startswith("location / {"))
     nginx = _configure_nginx(directory, f"include {upstreams}; server {{ listen {port};\n{location}\n}}")
     render: list[str | Path] = ["shoal", "render", EXAMPLES / "nginx-upstreams.conf.j2", upstreams]

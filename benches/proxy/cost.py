@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares the cost of `shoal proxy` with HAProxy on one thread, and prints a table for docs/performance.md.
+"""Compares the cost of `shoal proxy` with HAProxy on one thread, and prints a table for docs/internals/results.md.
 
 Each forwarder stands between `redis-benchmark` and Redis on loopback. CPU time is the forwarder's own, summed over its
 threads, and includes the kernel's work on its behalf. Memory is the growth of its anonymous pages, which excludes the

@@ -1,4 +1,4 @@
-# Two applications, each with an agent as its sidecar. `storefront` calls `web`. See docs/containers.md.
+# Two applications, each with an agent as its sidecar. `storefront` calls `web`. See docs/integrations/containers.md.
 
 x-agent: &agent
   image: shoal

@@ -1,5 +1,5 @@
 // Package shoal registers a service with this host's Shoal agent, and calls other services so that one bad host costs
-// no request. Copy this file into your project. Shoal's docs/any-language.md has examples and the rule.
+// no request. Copy this file into your project. Shoal's docs/integrations/any-language.md has examples and the rule.
 package shoal
 
 import (

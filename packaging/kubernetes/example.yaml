@@ -1,5 +1,5 @@
 # A service that hosts outside of Kubernetes call through a node port, and that is updated without failed requests.
-# Its pods can also query Shoal. They need the Secret `shoal-http-token`, which docs/kubernetes.md creates.
+# Its pods can also query Shoal. They need the Secret `shoal-http-token`, which docs/integrations/kubernetes.md creates.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,9 +1,9 @@
-# An agent on each node, and `shoal pods` alongside it. docs/kubernetes.md explains both, and creates the Secret.
+# An agent on each node, and `shoal pods` alongside it. docs/integrations/kubernetes.md explains both, and creates the Secret.
 # Before `kubectl apply -f shoal.yaml`, set `join` and the two lines `image`.
 #
 # First check that nothing on the nodes uses UDP port 7946, as MetalLB and Docker Swarm do. This DaemonSet has the highest
 # priority, so it would evict MetalLB's speaker from every node. It also takes ports 8500 and 8600. "Check the ports" in
-# docs/kubernetes.md has the commands, and moves gossip to another port.
+# docs/integrations/kubernetes.md has the commands, and moves gossip to another port.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,4 +1,4 @@
-# Alert rules for Shoal. They expect that Prometheus scrapes the agents under the job name "shoal" (docs/monitoring.md).
+# Alert rules for Shoal. They expect that Prometheus scrapes the agents under the job name "shoal" (docs/operations/monitoring.md).
 # docs/alerts.md explains each alert and what to do. To test them: promtool test rules alerts.test.yml
 groups:
   - name: shoal

@@ -1,4 +1,4 @@
-//! Seeds that fail because of a known limit, with their harm. `docs/limits.md` sums them up for users.
+//! Seeds that fail because of a known limit, with their harm. `docs/reference/limits.md` sums them up for users.
 //!
 //! A listed seed still runs, and must fail with the listed message. `--nocapture` shows the failure.
 

@@ -32,7 +32,7 @@ fn takes_key_file(current: &AgentConfig, new: &AgentConfig, agent: &Agent) -> Re
         return Err(RequestError::Reload(format!(
             "key_file: key {} has replaced this host's key on other members, and a reload would send the new \
              key encrypted with the old key: expected a restart with key_file and the former_ settings \
-             (docs/transitions.md)",
+             (docs/operations/transitions.md)",
             key.id()
         )));
     }
@@ -53,7 +53,7 @@ fn takes_key_file(current: &AgentConfig, new: &AgentConfig, agent: &Agent) -> Re
     Err(RequestError::Reload(format!(
         "key_file: key {} is unrelated to this cluster's keys, and a reload would let everybody who has it in: expected a file \
          that has key {} too; to replace the cluster's key, restart every agent with the new file, or rotate with `shoal keyring` \
-         (docs/keys.md)",
+         (docs/operations/keys.md)",
         first.id(),
         ring.primary().id()
     )))

@@ -153,7 +153,7 @@ pub(super) fn unused_file(
              so that old key still works, and new hosts with that file cannot join it"
         ),
         remedy: format!(
-            "if the key file is wrong, correct it and restart the agent; to switch this cluster to key {first}, {next} (docs/keys.md); to move to a cluster that uses key {first}, check \
+            "if the key file is wrong, correct it and restart the agent; to switch this cluster to key {first}, {next} (docs/operations/keys.md); to move to a cluster that uses key {first}, check \
              `cluster`, and put only hosts of that cluster in `join`; to start a new cluster, {}",
             setting_aside(data_dir)
         ),
@@ -172,14 +172,14 @@ pub(super) fn warning(note: &StartNote, data_dir: Option<&Path>) -> Option<KeyWa
         StartNote::KeyLeaked(id) => (
             "key_leaked",
             format!("key {id} of the key file was replaced because it had leaked, and is not accepted"),
-            "point key_file to a file with only the cluster's current key, and restart the agent; docs/transitions.md \
+            "point key_file to a file with only the cluster's current key, and restart the agent; docs/operations/transitions.md \
              says how to call off a replacement before its deadline"
                 .to_owned(),
         ),
         StartNote::NewKeyExposed => (
             "key_exposed",
             "the new key was in one keyring with the former one, so a holder of that one may know it".to_owned(),
-            "generate another key, and replace this key as a leaked key (docs/transitions.md)".to_owned(),
+            "generate another key, and replace this key as a leaked key (docs/operations/transitions.md)".to_owned(),
         ),
         StartNote::FormerKeyMismatch(id) => (
             "former_mismatch",

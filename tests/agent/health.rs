@@ -24,7 +24,7 @@ fn service_vanishes_with_its_host_unless_it_was_deregistered_and_a_crash_does_no
     }
 
     host.put("/v1/agent/service/deregister/retired", "");
-    // A deregistration that arrives together with the leave cannot be told from it, as docs/service-health.md says.
+    // A deregistration that arrives together with the leave cannot be told from it, as docs/reference/service-health.md says.
     wait_for(&observer, "retired", None);
     host.put("/v1/agent/leave", "");
     host.exit_code(PATIENCE);

@@ -1,4 +1,4 @@
-//! Agents that find each other through programs, and the recipes of `docs/autoscaling.md` with stand-ins for the tools.
+//! Agents that find each other through programs, and the recipes of `docs/operations/autoscaling.md` with stand-ins for the tools.
 
 use crate::support::{Agent, PATIENCE, Place, poll, shoal};
 use serde_json::Value;
@@ -86,7 +86,7 @@ fn recipes_join_and_are_what_a_provider_line_is_answered_with() {
         ("provider=hcloud label_selector=\"shoal=prod\"", "hcloud", r"%s (net)\n-\n",
          "server;list;--selector;shoal=prod;-o;noheader;-o;columns=private_net".to_owned()),
     ];
-    let page = include_str!("../../docs/autoscaling.md");
+    let page = include_str!("../../docs/operations/autoscaling.md");
     let section =
         &page[page.find("## Recipes").expect("is there")..page.find("## Images").expect("is there")];
     let lines: Vec<&str> = section.lines().filter(|line| line.starts_with("join = ")).collect();

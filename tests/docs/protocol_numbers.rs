@@ -1,4 +1,4 @@
-//! Compares the numbers in `docs/protocol.md` with the constants in the code.
+//! Compares the numbers in `docs/internals/protocol.md` with the constants in the code.
 //!
 //! Each row of `protocol_numbers.tsv` has a source file, a constant, the unit of the number in the text, and a phrase with
 //! `{}` in place of that number. The constants are read from the source, because most of them are private.
@@ -63,7 +63,7 @@ fn compare(text: &str, row: &str) -> Result<(), String> {
 
 #[test]
 fn numbers_of_the_specification_match_the_constants() {
-    let page = fs::read_to_string(root().join("docs/protocol.md")).expect("is there");
+    let page = fs::read_to_string(root().join("docs/internals/protocol.md")).expect("is there");
     let text = page.split_whitespace().collect::<Vec<_>>().join(" ");
     let rows = include_str!("protocol_numbers.tsv").lines();
     let faults: Vec<String> =

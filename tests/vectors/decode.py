@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A decoder of the protocol, written from docs/protocol.md and independent of the agent's code.
+"""A decoder of the protocol, written from docs/internals/protocol.md and independent of the agent's code.
 
 Decodes the test vectors in this directory and compares the result with the expected values. It needs only
 Python's standard library. Exit code 0 means that all vectors match.

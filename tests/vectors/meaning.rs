@@ -1,4 +1,4 @@
-//! The content of frames as JSON, with the names and types of `docs/protocol.md`.
+//! The content of frames as JSON, with the names and types of `docs/internals/protocol.md`.
 //!
 //! Keys and digests are 16 hex digits, bytes are hex, an epoch is its generation and its renewal, an absent
 //! value is null, and a variant is an object whose `is` field contains its name.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """A minimal member of a cluster: it joins, answers probes, announces an instance and leaves.
 
-Like decode.py, it was written from docs/protocol.md. It implements only the mandatory parts: it sends no
+Like decode.py, it was written from docs/internals/protocol.md. It implements only the mandatory parts: it sends no
 probes, relays nothing, and changes no keys.
 
     member.py AGENT OWN [KEY-FILE]

@@ -1,4 +1,4 @@
-//! Checks the test vectors of `docs/protocol.md`: each value is encoded to its bytes, and they are decoded to
+//! Checks the test vectors of `docs/internals/protocol.md`: each value is encoded to its bytes, and they are decoded to
 //! the value.
 //!
 //! `UPDATE_VECTORS=1 cargo test --test releases vectors::` updates the files. A difference means that the protocol
@@ -40,7 +40,7 @@ fn check_file(file: &str, wanted: &Value) -> Value {
     assert!(
         found == text,
         "tests/vectors/{file} differs from the code. If the protocol was meant to change, \
-         run UPDATE_VECTORS=1 cargo test --test releases vectors:: and change docs/protocol.md"
+         run UPDATE_VECTORS=1 cargo test --test releases vectors:: and change docs/internals/protocol.md"
     );
     serde_json::from_str(&found).expect("is JSON")
 }
@@ -287,7 +287,7 @@ fn hashes_match_their_vectors() {
 /// The datagram that the specification explains byte by byte.
 #[test]
 fn example_in_the_specification_is_correct() {
-    let page = std::fs::read_to_string(path("../../docs/protocol.md")).expect("is there");
+    let page = std::fs::read_to_string(path("../../docs/internals/protocol.md")).expect("is there");
     let (_, after) = page.split_once("A whole datagram, plain").expect("it has the example");
     let block = after.split("```").nth(1).expect("it has a block");
     let is_byte = |word: &&str| word.len() == 2 && word.chars().all(|c| c.is_ascii_hexdigit());

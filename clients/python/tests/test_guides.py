@@ -21,7 +21,8 @@ DOCS = Path(__file__).parents[3] / "docs"
 
 @pytest.fixture(autouse=True)
 def examples(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pytestconfig: pytest.Config) -> None:
-    pages = "".join((DOCS / name).read_text() for name in ("reference/sandbox.md", "lookups.md", "any-language.md"))
+    names = ("reference/sandbox.md", "lookups.md", "integrations/any-language.md")
+    pages = "".join((DOCS / name).read_text() for name in names)
     for name, text in re.findall(r"^```\w+\n(?:#|//) (\S+)\n(.*?)^```$", pages, re.DOTALL | re.MULTILINE):
         (tmp_path / name).write_text(text)
     binary = Path(shutil.which(pytestconfig.getoption("shoal_binary")) or "")

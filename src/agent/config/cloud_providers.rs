@@ -8,7 +8,7 @@ use crate::host::os::shell_word;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-const PAGE: &str = "docs/autoscaling.md";
+const PAGE: &str = "docs/operations/autoscaling.md";
 /// Keys whose values are credentials, or name a file with them.
 const CREDENTIALS: &[&str] =
     &["access_key_id", "secret_access_key", "credentials_file", "client_id", "api_token"];

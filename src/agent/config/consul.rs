@@ -1,4 +1,4 @@
-//! The settings for Consul's servers, which get requests for keys, sessions and ACLs; see `docs/consul.md#forward-keys-sessions-and-acls`.
+//! The settings for Consul's servers, which get requests for keys, sessions and ACLs; see `docs/consul/migrating.md#forward-keys-sessions-and-acls`.
 
 use super::tokens::read_token;
 use super::{ConfigFault, RawConfig, Remark};

@@ -66,9 +66,9 @@ const HABITS: &[(&str, &str, &str, &str)] = &[
         "join_wan retry_join_wan start_join_wan",
         "",
         "",
-        "clusters are connected by [[link]] tables (docs/links.md)",
+        "clusters are connected by [[link]] tables (docs/operations/links.md)",
     ),
-    ("acl", "", "", "[access] and [tokens] restrict the API (docs/access.md)"),
+    ("acl", "", "", "[access] and [tokens] restrict the API (docs/operations/access.md)"),
     (
         "d daemon detach background pid_file",
         "",

@@ -1,4 +1,4 @@
-//! The settings of the preference rule; see `docs/preference.md`.
+//! The settings of the preference rule; see `docs/reference/preference.md`.
 
 use super::ConfigFault;
 use super::raw::RawConfig;

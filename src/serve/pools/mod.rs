@@ -26,7 +26,7 @@ const WARNING_GAP: Duration = Duration::from_secs(60);
 
 macro_rules! pool_names {
     ($($variant:ident = $label:literal,)*) => {
-        /// The pools of an agent. `docs/limits.md` describes them.
+        /// The pools of an agent. `docs/reference/limits.md` describes them.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub(crate) enum PoolName {
             $($variant,)*

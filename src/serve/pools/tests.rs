@@ -228,7 +228,7 @@ fn evictions_stop_while_too_many_holders_ignore_theirs() {
 
 #[test]
 fn limits_page_lists_every_pool() {
-    let page = include_str!("../../../docs/limits.md");
+    let page = include_str!("../../../docs/reference/limits.md");
     for label in LABELS {
         assert!(page.contains(&format!("| `{label}` |")), "{label}");
     }

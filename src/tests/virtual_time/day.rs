@@ -321,7 +321,7 @@ impl Day {
         tell(host, "* the network fault ends");
     }
 
-    /// Follows `docs/keys.md`, and takes each step only when all hosts have completed the one before.
+    /// Follows `docs/operations/keys.md`, and takes each step only when all hosts have completed the one before.
     async fn rotate_key(&self, host: HostId) {
         let Ok(mut number) = self.key.try_lock() else { return };
         let (old, new) = (key(*number), key(*number + 1));
@@ -342,7 +342,7 @@ impl Day {
         command(host, "PUT", &format!("/v1/shoal/keyring/remove/{}", old.id()), &Value::Null).await;
     }
 
-    /// Moves the last two hosts to a cluster of their own, by `docs/transitions.md`.
+    /// Moves the last two hosts to a cluster of their own, by `docs/operations/transitions.md`.
     async fn split(self: &Rc<Self>, pause: Duration) {
         self.judge.borrow_mut().retire();
         let staying = self.plan.boots.len() - 2;

@@ -13,7 +13,7 @@ const CI_DAYS: u64 = 20;
 /// A seed, the rule that its day breaks, and the harm to users.
 type KnownFailure = (u64, DayRule, &'static str);
 
-/// Days that fail because of a known limit of the agent. `docs/limits.md` sums them up for users.
+/// Days that fail because of a known limit of the agent. `docs/reference/limits.md` sums them up for users.
 const KNOWN_FAILURES: &[KnownFailure] = &[
     (357, DayRule::GoneInstance, "a host that dies as its agent starts is returned until watchers notice"),
     (359, DayRule::RefusedPort, "a port that closes as its agent crashes at start-up is returned for 14 s"),

@@ -1,4 +1,4 @@
-"""The code blocks and the promises of docs/consul.md."""
+"""The code blocks and the promises of docs/consul/migrating.md."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 
 from system.harness import Page
 
-PAGE = Page.read("docs/consul.md")
+PAGE = Page.read("docs/consul/migrating.md")
 
 
 def blocks(heading: str, languages: str = "sh") -> list[str]:

@@ -58,7 +58,7 @@ def compose(module_sandbox, docker, image):
         return module_sandbox.attempt("env", f"--chdir={project}", *words, env=environment, timeout_s=COMMAND_TIMEOUT_S)
 
     attempt = partial(in_project, program, f"--file={EXAMPLE.name}")
-    _build, start = Page.read("docs/containers.md").section("Run an agent as a sidecar").blocks("sh")
+    _build, start = Page.read("docs/integrations/containers.md").section("Run an agent as a sidecar").blocks("sh")
     started = in_project("sh", "-ec", start)
     assert started.returncode == 0, started.stderr + attempt("logs").stdout
     yield attempt

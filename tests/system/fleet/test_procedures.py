@@ -14,7 +14,7 @@ from system.fleet.test_remote_drains import drained, expect, register, returned
 from system.harness import ROOT, Agent, Page, poll_equal, programs
 
 UPGRADING = Page.read("docs/upgrading.md")
-KEYS = Page.read("docs/keys.md")
+KEYS = Page.read("docs/operations/keys.md")
 EVERYONE = {"db-1", "db-2", "db-3"}
 
 
@@ -65,7 +65,7 @@ def install(agents, program):
 
 
 def test_remote_drain_can_be_repeated_and_undone_for_one_of_two_hosts(fleet):
-    (block,) = Page.read("docs/operating.md").section("Remote drains").blocks("sh")
+    (block,) = Page.read("docs/operations/operating.md").section("Remote drains").blocks("sh")
     drain, show, undrain = block.splitlines()
     operator = fleet[2].machine
 

@@ -12,7 +12,7 @@ import pytest
 
 from system.harness import ROOT, Agent, Page, endpoints, faults, poll, poll_equal, programs
 
-GUIDE = Page.read("docs/protected-services.md")
+GUIDE = Page.read("docs/operations/protected-services.md")
 REGISTER = "/v1/agent/service/register"
 POSTGRES = {"Name": "postgres", "Port": 5432}
 GENUINE = [("10.0.0.1", 5432)]

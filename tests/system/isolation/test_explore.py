@@ -185,7 +185,7 @@ def test_examples_of_the_manual_raise_no_alarm(user, example):
     (user.home / "shop.py").write_text(SHOP)
     node_page = (ROOT / "clients/node/README.md").read_text()
     (user.home / "cart.ts").write_text(re.search(r"\n(// cart.ts\n.*?)```", node_page, re.DOTALL)[1])
-    (location,) = Page.read("docs/rendering.md").section("Timeouts for nginx", level=3).blocks("nginx")
+    (location,) = Page.read("docs/integrations/rendering.md").section("Timeouts for nginx", level=3).blocks("nginx")
     (user.home / "nginx.sh").write_text(NGINX.format(location=location))
     (user.home / "haproxy.sh").write_text(HAPROXY)
     programs.debian("nginx:nginx-light", "haproxy")
@@ -205,7 +205,7 @@ def test_examples_of_the_manual_raise_no_alarm(user, example):
 @pytest.mark.release
 def test_postgres_recipe_runs_with_its_own_definitions(user):
     programs.debian("pg_createcluster:postgresql")
-    recipe = re.search(r"pg.toml <<'END'\n(.*?)END", (ROOT / "docs/primary.md").read_text(), re.DOTALL)[1]
+    recipe = re.search(r"pg.toml <<'END'\n(.*?)END", (ROOT / "docs/integrations/primary.md").read_text(), re.DOTALL)[1]
     (user.home / "etc").mkdir()
     (user.home / "etc/pg.toml").write_text(recipe)
     (user.home / "etc/site.toml").write_text("bind = 'private'\njoin = ['192.0.2.1']\nkey_file = '/missing'\n")

@@ -106,7 +106,7 @@ def assert_all_use(expected, machine, start):
     assert start(machine).address() == expected
     lookup = Page.read("docs/lookups.md").section("The Unix socket").blocks("sh")[0]
     assert expected in machine.shell(lookup)
-    registration = Page.read("docs/any-language.md").section("curl").blocks("sh")[0]
+    registration = Page.read("docs/integrations/any-language.md").section("curl").blocks("sh")[0]
     assert expected.replace(":80", ":8080") in machine.shell(registration)
 
 

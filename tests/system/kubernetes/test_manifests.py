@@ -17,7 +17,7 @@ from .rollout import PODS_PATH, Observer, Rollout
 
 PODS = 200
 HTTP_TOKEN = "token-for-the-pods-1234"
-MANUAL = Page.read("docs/kubernetes.md")
+MANUAL = Page.read("docs/integrations/kubernetes.md")
 # As on GKE: the system priority classes need a quota in the pod's namespace.
 ADMISSION = """
 apiVersion: apiserver.config.k8s.io/v1

@@ -1,4 +1,4 @@
-"""The first step of docs/kubernetes.md, with the real scheduler and a pod that has the ports of MetalLB's speaker."""
+"""The first step of docs/integrations/kubernetes.md, with the real scheduler and a pod that has the ports of MetalLB's speaker."""
 
 import shutil
 import socket
@@ -13,7 +13,7 @@ from .rollout import PODS_PATH
 
 pytestmark = pytest.mark.release
 
-MANUAL = Page.read("docs/kubernetes.md")
+MANUAL = Page.read("docs/integrations/kubernetes.md")
 LIST_PODS, LIST_SOCKETS, MOVE_GOSSIP = MANUAL.section("Check the ports").blocks("sh")
 # The commands after these two need a kubelet.
 APPLY, CREATE_SECRET, *_ = MANUAL.section("Install the DaemonSet").blocks("sh")[0].splitlines()

@@ -1,1 +1,1 @@
-"""The files and commands of docs/nomad.md, word for word, with real Nomad on three hosts that have no Consul."""
+"""The files and commands of docs/consul/nomad.md, word for word, with real Nomad on three hosts that have no Consul."""

@@ -1,4 +1,4 @@
-"""A host with Shoal, a Nomad server and a Nomad client, configured as docs/nomad.md says."""
+"""A host with Shoal, a Nomad server and a Nomad client, configured as docs/consul/nomad.md says."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 from system.harness import Agent, Host, Network, Page
 
-PAGE = Page.read("docs/nomad.md")
+PAGE = Page.read("docs/consul/nomad.md")
 SHOAL_PORT = 8500
 SHOAL_PATIENCE_S = 90.0
 # Separate processes, because a client inside a server's process would not need Shoal to find a server.

@@ -1,4 +1,4 @@
-"""The Postgres pair of docs/primary.md under a steady stream of writes, with Shoal or with Consul as the directory."""
+"""The Postgres pair of docs/integrations/primary.md under a steady stream of writes, with Shoal or with Consul as the directory."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from system.harness import Page, Sandbox, concurrently, programs
 from .blocks import Block, follow
 from .datacenter import Datacenter, Server, poll_slowly
 
-GUIDE = Page.read("docs/primary.md")
+GUIDE = Page.read("docs/integrations/primary.md")
 PRODUCTION = Page.read("docs/production.md")
 WRITER_UNIT = """[Service]
 Type=exec
@@ -100,7 +100,7 @@ class Incident:
         return float(next(done) - ready_at)
 
     def row(self) -> str:
-        """A row of the table in docs/performance.md."""
+        """A row of the table in docs/internals/results.md."""
         strays = f"{self.strays(saw_successor=True)} | {self.strays(saw_successor=False)}"
         return f"| {self.name} | {strays} | {self.conflict_s():.1f} s | {self.resumed_after_s():.2f} s |"
 
@@ -195,7 +195,7 @@ class Pair:
         return clone
 
     def run_incidents(self) -> list[Incident]:
-        """The five incidents of docs/performance.md."""
+        """The five incidents of docs/internals/results.md."""
         first, second = self.first, self.second
         self.wait_for_writes(first)
         with self.incident("planned switchover", first, second) as incident:

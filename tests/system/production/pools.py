@@ -1,4 +1,4 @@
-"""Clients on app-1 that write through the recipes of docs/primary.md for `shoal proxy` and PgBouncer.
+"""Clients on app-1 that write through the recipes of docs/integrations/primary.md for `shoal proxy` and PgBouncer.
 
 Each row records the server that wrote it, and when. All hosts share the test's clock.
 """

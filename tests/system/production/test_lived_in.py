@@ -18,9 +18,12 @@ from .lived_in import BACKEND, DAEMONS_WORK, NAMES_WORK, attach_backend, move_in
 
 pytestmark = [pytest.mark.release, pytest.mark.shipped]
 
-PRODUCTION, DNS, RENDERING, DEPLOYING, MONITORING, CONTAINERS = (
-    Page.read(f"docs/{name}.md") for name in ("production", "dns", "rendering", "deploying", "monitoring", "containers")
-)
+PRODUCTION = Page.read("docs/production.md")
+DNS = Page.read("docs/integrations/dns.md")
+RENDERING = Page.read("docs/integrations/rendering.md")
+DEPLOYING = Page.read("docs/integrations/deploying.md")
+MONITORING = Page.read("docs/operations/monitoring.md")
+CONTAINERS = Page.read("docs/integrations/containers.md")
 UPGRADING = Page.read("docs/upgrading.md")
 OUTAGE_S = 150
 RECOVERY_S = 20
@@ -229,7 +232,7 @@ def test_everything_recovers_within_seconds_from_an_outage_of_minutes(hosts, fir
 
 
 def deploy(host, proxy, old, new, pause=""):
-    """Follows docs/deploying.md under load, and returns the number of failed requests."""
+    """Follows docs/integrations/deploying.md under load, and returns the number of failed requests."""
 
     def serves_only(port):
         wait_until_all_succeed(host, [f"for _ in 1 2 3; do {proxy} | grep -x '{port} web'; done"])
@@ -247,7 +250,7 @@ def deploy(host, proxy, old, new, pause=""):
 def test_deployments_behind_haproxy_fail_no_request(hosts, first):
     hosts[1].output("shoal maintenance on")
     assert deploy(first, RENDERED_HAPROXY, "8080", "8081") == 0
-    # As docs/dns.md says, a reload makes HAProxy forget the servers that it has from DNS.
+    # As docs/integrations/dns.md says, a reload makes HAProxy forget the servers that it has from DNS.
     first.output("systemctl stop render-haproxy")
     assert deploy(first, DNS_HAPROXY, "8081", "8080", pause="sleep 3 &&") == 0
     first.output("systemctl start render-haproxy")

@@ -1,6 +1,6 @@
-"""Follows docs/primary.md word for word with real Postgres, and counts the writes that reach an old primary.
+"""Follows docs/integrations/primary.md word for word with real Postgres, and counts the writes that reach an old primary.
 
-`-s` prints the rows for docs/performance.md.
+`-s` prints the rows for docs/internals/results.md.
 """
 
 import json

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from system.harness import ROOT, Agent, Page, programs
 
-GUIDE = Page.read("docs/rendering.md")
+GUIDE = Page.read("docs/integrations/rendering.md")
 EXAMPLES = ROOT / "docs/examples"
 DEBIAN_DEFAULTS = "defaults\n mode http\n timeout connect 5000\n timeout client 50000\n timeout server 50000\n"
 

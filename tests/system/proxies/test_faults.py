@@ -34,7 +34,7 @@ DEBIAN_DEFAULTS = "defaults\n mode http\n timeout connect 5000\n timeout client 
 def nginx_configuration(age, port, upstreams, is_never_alone):
     location, header = "location / { proxy_pass http://web; }", ""
     if age == "new":
-        location, header = Page.read("docs/rendering.md").section("nginx").blocks("nginx")
+        location, header = Page.read("docs/integrations/rendering.md").section("nginx").blocks("nginx")
     # The guide says to omit this line for an only instance.
     if upstreams.count("    server ") == 1:
         location = re.sub("proxy_connect_timeout .*", "", location)

@@ -9,9 +9,9 @@ from system.harness import ROOT, Agent, Machine, Page, SystemdHost, programs
 
 pytestmark = pytest.mark.release
 
-DNS = Page.read("docs/dns.md")
+DNS = Page.read("docs/integrations/dns.md")
 ENABLE = DNS.section("systemd-resolved", level=3).blocks("sh")[0]
-LISTEN_FOR_CONTAINERS = Page.read("docs/containers.md").section("Look up services").blocks("sh")[0]
+LISTEN_FOR_CONTAINERS = Page.read("docs/integrations/containers.md").section("Look up services").blocks("sh")[0]
 UNIT = "/etc/systemd/system/shoal-resolved.service"
 
 

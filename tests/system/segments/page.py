@@ -1,4 +1,4 @@
-"""The code blocks of docs/segments.md."""
+"""The code blocks of docs/operations/segments.md."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Recipe:
     @staticmethod
     def read() -> Recipe:
         """Reads the page. Fails if a block is missing or ambiguous."""
-        page = Page.read("docs/segments.md")
+        page = Page.read("docs/operations/segments.md")
         configurations = {tomllib.loads(text).get("cluster", ""): text for text in page.blocks("toml")}
         gateway_configuration = configurations.pop("")
         (ruleset,) = page.blocks("nft")

@@ -1,4 +1,4 @@
-"""The recipes of docs/deploying.md for systemd and supervisord, on a host that runs the packaged agent's unit."""
+"""The recipes of docs/integrations/deploying.md for systemd and supervisord, on a host that runs the packaged agent's unit."""
 
 import re
 import shutil
@@ -11,7 +11,7 @@ from system.harness import ROOT, Api, Network, Page, SystemdHost, UnixConnection
 from .load import instances
 from .servers import DRAIN_S, WebServer
 
-PAGE = Page.read("docs/deploying.md").section("Run under a supervisor")
+PAGE = Page.read("docs/integrations/deploying.md").section("Run under a supervisor")
 BLUE, GREEN = 8080, 8081
 PACKAGED_FILES = {
     "systemd/shoal.service": "/etc/systemd/system/shoal.service",

@@ -10,7 +10,7 @@ from .cluster import lone_agent
 from .spring import Spring4, Spring5
 
 pytestmark = pytest.mark.release
-SECTION = Page.read("docs/compatibility.md").section("Spring Boot and Java", level=3).text
+SECTION = Page.read("docs/consul/compatibility.md").section("Spring Boot and Java", level=3).text
 PROPERTIES = dict(re.findall(r"^\| `(\S+)` \| `(\w+)` \|", SECTION, re.MULTILINE))
 both_versions = pytest.mark.parametrize("kind", [Spring4, Spring5])
 

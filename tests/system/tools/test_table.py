@@ -14,7 +14,7 @@ pytestmark = pytest.mark.release
 
 
 def rows(heading):
-    text = Page.read("docs/compatibility.md").section(heading, level=3).text
+    text = Page.read("docs/consul/compatibility.md").section(heading, level=3).text
     return [line.strip("| ").split(" | ") for line in text.splitlines() if line.startswith("| ")][1:]
 
 

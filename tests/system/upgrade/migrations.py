@@ -1,4 +1,4 @@
-"""Follows the procedures of docs/transitions.md on four real agents, forwards and backwards, under load.
+"""Follows the procedures of docs/operations/transitions.md on four real agents, forwards and backwards, under load.
 
 Each host has an instance of `web`, and looks `web` up all the time, except while its own agent restarts. Every lookup
 must return all instances of its cluster. Each migration is called off twice, after two hosts and after all four, and is

@@ -142,7 +142,7 @@ def configurations(release: Release, program: Path) -> Results:
     examples = [
         *release.files("packaging/system/*.toml"),
         *release.excerpts("packaging/kubernetes/*.yaml", CONFIG_MAP),
-        *release.excerpts("docs/*.md", FENCED),
+        *release.excerpts("docs/**/*.md", FENCED),
     ]
     results = {}
     for name, path in examples:

@@ -1,4 +1,4 @@
-"""Interrupts each procedure of docs/transitions.md at each step, and follows the doctor from there."""
+"""Interrupts each procedure of docs/operations/transitions.md at each step, and follows the doctor from there."""
 
 import shutil
 from functools import partial

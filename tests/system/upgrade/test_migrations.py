@@ -1,4 +1,4 @@
-"""The procedures of docs/transitions.md, which `migrations.py` follows."""
+"""The procedures of docs/operations/transitions.md, which `migrations.py` follows."""
 
 from concurrent.futures import ThreadPoolExecutor
 

@@ -67,5 +67,5 @@ class Cluster:
 
 
 def example(text: str) -> str:
-    """The code block of docs/xds.md that contains a text."""
-    return next(block for block in Page.read("docs/xds.md").blocks("python", "yaml") if text in block)
+    """The code block of docs/integrations/xds.md that contains a text."""
+    return next(block for block in Page.read("docs/integrations/xds.md").blocks("python", "yaml") if text in block)

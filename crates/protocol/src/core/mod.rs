@@ -19,7 +19,7 @@
 //!
 //! A part changes only itself, the outbox, and the parts below it that it is lent. It tells any other part something
 //! with a signal (`core::signal`). The design of each part, with reasons and limits, is documented in its folder.
-//! `docs/protocol.md` is the specification.
+//! `docs/internals/protocol.md` is the specification.
 //!
 //! **Flap damping** (`core::damping`) changes only what readers see; probing, gossip and repair go on. A
 //! member that keeps failing gets a worse rank and is not removed, since each agent counts for itself and its own

@@ -34,7 +34,7 @@ pub enum KeyringError {
     /// This agent runs without encryption.
     #[error(
         "this agent gossips without encryption: start every agent of the cluster with --key-file first \
-         (docs/transitions.md says how, without an outage)"
+         (docs/operations/transitions.md says how, without an outage)"
     )]
     Plaintext,
     /// The keyring has no such key.

@@ -2,7 +2,7 @@
 //!
 //! A number never changes and is never used again. The sets are open, because an agent stores and relays the
 //! numbers that a newer version has added. A row is therefore a plain integer constant, not an enum variant.
-//! `docs/protocol.md` (section 6) specifies the bodies and values.
+//! `docs/internals/protocol.md` (section 6) specifies the bodies and values.
 
 /// Defines a module with one constant for each row of a table.
 macro_rules! numbers {

@@ -1,4 +1,4 @@
-//! Judges the preferred group of one service, which is what callers get, by the rule in `docs/preference.md`.
+//! Judges the preferred group of one service, which is what callers get, by the rule in `docs/reference/preference.md`.
 //!
 //! These rules hold at every moment, because they compare the group with what the agent itself shows. Whether that is true
 //! is judged next to them.

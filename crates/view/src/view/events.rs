@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 macro_rules! event_names {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
-        /// What happened. `docs/history.md` lists the names.
+        /// What happened. `docs/reference/history.md` lists the names.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum EventName {
             $($(#[$doc])* $variant,)*

@@ -11,7 +11,7 @@ use crate::model::{
     CrashReport, Health, HealthReport, InstanceCause, ReturnedCounts, ServiceHealth, Usability, WriterReport,
 };
 
-/// The first word of the reason with which `docs/autoscaling.md` drains a host that is about to be deleted. Apart from that word,
+/// The first word of the reason with which `docs/operations/autoscaling.md` drains a host that is about to be deleted. Apart from that word,
 /// peers see the same events as for the reboot of a drained host.
 const SCALE_IN_REASON: &str = "scale-in";
 /// Instances that a reason names.

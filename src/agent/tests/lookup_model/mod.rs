@@ -1,4 +1,4 @@
-//! Compares every interface that returns instances with the rule in `docs/preference.md`.
+//! Compares every interface that returns instances with the rule in `docs/reference/preference.md`.
 //!
 //! A seed draws a [`catalog`], which the agent's real servers answer from, and requests for its [`interfaces`]. [`rule`] is
 //! the page written a second time, slowly and obviously. Between rounds of requests the catalog changes, so a cache that

@@ -1,4 +1,4 @@
-//! The rule of `docs/preference.md`, step by step as the page numbers them. It shares no code with the agent.
+//! The rule of `docs/reference/preference.md`, step by step as the page numbers them. It shares no code with the agent.
 
 use super::catalog::{AddressKind, HostState, ModelCatalog, ModelCluster, ModelInstance, pick};
 use rand::RngExt as _;

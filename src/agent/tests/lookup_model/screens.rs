@@ -1,4 +1,4 @@
-//! Compares all that explains lookups with the section "Verdicts" of `docs/service-health.md`, and with a real lookup.
+//! Compares all that explains lookups with the section "Verdicts" of `docs/reference/service-health.md`, and with a real lookup.
 
 use super::catalog::{AddressKind, HostState, ModelCatalog, ModelCluster, ModelInstance};
 use super::interfaces::ServingAgent;

@@ -33,7 +33,7 @@ const COMPARISONS_MAX: usize = 2_000_000;
     WHEN is a relative time (2h, 3d), a time of day (02:50), a date (2026-12-24, yesterday), a date\n\
     with a time, or an RFC 3339 timestamp.\n\
     JSON fields (a single object): callers, missing, or unused and used_only_by; complete, gaps, notes,\n\
-    caveat, members_asked, members_answered, since_unix_ms, at_unix_ms. See docs/callers.md.\n\
+    caveat, members_asked, members_answered, since_unix_ms, at_unix_ms. See docs/operations/callers.md.\n\
     Exit status: 0 even if there are no callers or the result is incomplete; check the `complete` field.\n\n\
     Examples:\n  shoal callers payments\n  shoal callers --unused --since 7d\n  shoal callers --missing"
 )]
@@ -119,7 +119,7 @@ async fn print_callers(
     }
     concentration.iter().for_each(|it| output.note(&it.text));
     if callers.iter().any(|it| it.uid.is_some() && it.program.is_none()) {
-        output.note("some programs are hidden from their agent; see docs/callers.md#callers");
+        output.note("some programs are hidden from their agent; see docs/operations/callers.md#callers");
     }
     print_coverage(report, output);
     Ok(())

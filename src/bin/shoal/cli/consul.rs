@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
     shoal:ID, and mirrors the checks of the original. An instance that is registered with both agents is\n\
     not copied. Re-registering an instance with the primary agent (see --primary) removes it from the\n\
     other agent. If this command exits, the copies turn critical after a minute, and are removed ten\n\
-    minutes later. To migrate, see docs/consul.md.\n\n\
+    minutes later. To migrate, see docs/consul/migrating.md.\n\n\
     Consul's own environment variables are honoured, including CONSUL_HTTP_TOKEN and CONSUL_HTTP_SSL.\n\n\
     Examples:\n  shoal consul\n  shoal consul --from --consul 127.0.0.1:8510\n  shoal consul diff"
 )]
@@ -87,7 +87,7 @@ enum ConsulTask {
     /// Move this host's Consul agent to new ports, so that Shoal can take the old ports
     #[command(
         after_help = "Writes zz-ports.hcl into Consul's configuration directory, and points `shoal consul` at\n\
-        the new port. Disabled ports stay disabled. Nothing is restarted: see step 3 of docs/consul.md.\n\n\
+        the new port. Disabled ports stay disabled. Nothing is restarted: see step 3 of docs/consul/migrating.md.\n\n\
         Example:\n  shoal consul swap-ports /etc/consul.d"
     )]
     SwapPorts {

@@ -28,7 +28,7 @@ const DETAIL_CHARS_MAX: usize = 160;
     with a time (yesterday 23:00), or a timestamp pasted from `date`, `journalctl`, PostgreSQL or MySQL.\n\
     Times are local unless you specify a time zone.\n\
     JSON fields, one object per event: at, at_unix_ms, event, subject, text, node, service, id, check,\n\
-    status, previous, address, reason, detail, by, late, until_unix_ms, count. See docs/history.md.\n\n\
+    status, previous, address, reason, detail, by, late, until_unix_ms, count. See docs/reference/history.md.\n\n\
     Examples:\n  shoal history payments --since 02:30 --until 03:15\n  shoal history --node db-3 --since 2d\n  \
     shoal services payments --at 02:50"
 )]

@@ -12,7 +12,7 @@ use shoal_types::api::MigratingMember;
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Shows the progress of a cluster rename or encryption change that uses the `former_`\n\
-    settings (see docs/transitions.md). Run this command on any member, whether or not it has been\n\
+    settings (see docs/operations/transitions.md). Run this command on any member, whether or not it has been\n\
     reconfigured. Failed members are listed too, because they are locked out if they return with their\n\
     old settings. Peers that the agent has not reached since it started are listed by address, with the\n\
     status `unreached`. These peers appear only once hosts with the old settings are cut off, or while\n\

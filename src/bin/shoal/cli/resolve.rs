@@ -30,7 +30,7 @@ const FIRST_RUN_WITHIN: &str = "1s";
 #[command(
     after_help = "Prints address:port, one per line. Passing instances come before those with a warning,\n\
     and nearer ones before more distant ones. Only the best healthy instances are printed; see\n\
-    docs/preference.md.\n\
+    docs/reference/preference.md.\n\
     JSON fields: address, port, node, id, tags, meta, weight, status.\n\
     Exit status 1: the service is unknown or has no usable instance; standard error says which."
 )]

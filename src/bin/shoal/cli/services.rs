@@ -45,7 +45,7 @@ impl SelectionFlags {
 /// Flags of `shoal services`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "On a terminal, each service shows its HEALTH (see docs/service-health.md), how many instances\n\
+    after_help = "On a terminal, each service shows its HEALTH (see docs/reference/service-health.md), how many instances\n\
     lookups on this host return, and one reason for each of the rest. With NAME, RETURNED says that for\n\
     each instance, and NOTE has the details. Other output has the statuses of checks instead: the\n\
     columns PASSING, WARNING and CRITICAL, or with NAME, STATUS and the reason in NOTE.\n\

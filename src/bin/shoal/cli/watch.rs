@@ -37,7 +37,7 @@ const ROUTING_CHANGED: &str = "routing-changed";
 /// Flags of `shoal watch`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Prints changes as JSON by default, or as text with --format table.\n\n\
-    Each change has the fields subject, text and event (more specific than kind; see docs/history.md).\n\
+    Each change has the fields subject, text and event (more specific than kind; see docs/reference/history.md).\n\
     For instance and check changes, the routing field shows whether lookups on this host return the\n\
     instance, and explains any exclusion.\n\n\
     Each line has the fields index and kind, plus member, instance or check depending on the kind:\n\

@@ -81,7 +81,7 @@ const ADVICE: &AdviceTable = &[
             "primary_*",
             "translate_wan_addrs",
         ],
-        "connect datacenters with [[link]] (docs/links.md)",
+        "connect datacenters with [[link]] (docs/operations/links.md)",
     ),
     (&["retry_*", "rejoin_after_leave"], "the agent keeps trying to join"),
     (
@@ -92,8 +92,8 @@ const ADVICE: &AdviceTable = &[
         &["watches"],
         "run `shoal watch NAME --exec COMMAND`, or use [[template]]; watches of keys and events need `consul watch`",
     ),
-    (&["telemetry"], "let Prometheus scrape /metrics (docs/monitoring.md)"),
-    (&["ui", "ui_*"], "the dashboard is always at /ui (docs/dashboard.md)"),
+    (&["telemetry"], "let Prometheus scrape /metrics (docs/operations/monitoring.md)"),
+    (&["ui", "ui_*"], "the dashboard is always at /ui (docs/operations/dashboard.md)"),
     (
         &[
             "connect",

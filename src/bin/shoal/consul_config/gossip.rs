@@ -6,7 +6,7 @@ use shoal::agent::config::cloud_providers;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 const HINT: &str =
-    "Check bind and advertise, which take an interface, a network or an address (docs/addresses.md)";
+    "Check bind and advertise, which take an interface, a network or an address (docs/operations/addresses.md)";
 
 /// Translates `bind_addr`, `serf_lan` and `advertise_addr`.
 pub(super) fn addresses(
@@ -87,12 +87,12 @@ pub(super) fn join(consul: &mut ConsulSettings, file: &mut ShoalFile) -> Result<
             Some(one) => join.push(one),
             None => file.comment(
                 "retry_join: one entry is not an address and cannot be translated. Write a \
-                join program for it (docs/autoscaling.md).",
+                join program for it (docs/operations/autoscaling.md).",
             ),
         }
     }
     if join.iter().any(|it| it.starts_with("exec=")) {
-        file.comment("The provider's tool must be installed, and takes its credentials from the agent's environment (docs/autoscaling.md).");
+        file.comment("The provider's tool must be installed, and takes its credentials from the agent's environment (docs/operations/autoscaling.md).");
     }
     if join.is_empty() {
         file.comment("Set join to the addresses of a few hosts with Shoal.");

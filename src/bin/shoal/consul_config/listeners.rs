@@ -14,12 +14,12 @@ const UNPRIVILEGED_PORT_MIN: u16 = 1024;
 /// Beginnings of the keys with which Consul can refuse a caller that has a valid certificate.
 const CALLER_RULES: &[&str] =
     &["acl", "auto_config", "http_config.block_endpoints", "http_config.allow_write_http_from"];
-const HTTP_REMEDY: &str = "To keep it, pass --trust NETWORK for each of their networks (docs/nomad.md#containers). If \
-    Consul has ACLs, give them tokens, and set http and http_allow_remote in another file (docs/access.md#require-a-token)";
+const HTTP_REMEDY: &str = "To keep it, pass --trust NETWORK for each of their networks (docs/consul/nomad.md#containers). If \
+    Consul has ACLs, give them tokens, and set http and http_allow_remote in another file (docs/operations/access.md#require-a-token)";
 const HTTPS_REMEDY: &str = "To keep it, change https, and set http_allow_remote with tokens or http_trusted_networks \
-    (docs/access.md)";
+    (docs/operations/access.md)";
 const DNS_REMEDY: &str =
-    "Give them a resolver that forwards to Shoal (docs/containers.md#look-up-services-from-a-container)";
+    "Give them a resolver that forwards to Shoal (docs/integrations/containers.md#look-up-services-from-a-container)";
 
 /// One of Consul's listeners whose port is not turned off.
 #[derive(Debug)]
@@ -140,7 +140,7 @@ impl ConsulListener {
         }
         if *port < UNPRIVILEGED_PORT_MIN {
             file.warn(format!(
-                "ports.{name}: the agent exits unless it may bind port {port}, and the packaged unit may not. Grant it CAP_NET_BIND_SERVICE (docs/consul.md, step 3)."
+                "ports.{name}: the agent exits unless it may bind port {port}, and the packaged unit may not. Grant it CAP_NET_BIND_SERVICE (docs/consul/migrating.md, step 3)."
             ));
         }
         file.set(
@@ -181,7 +181,7 @@ pub(super) fn translate(
             let question = format!(
                 "{key}: Consul restricts its callers, and Shoal does not enforce that, so this file closes the API. Before you swap \
                  the ports, repeat the command with --access tokens if the callers have tokens in Shoal, or with --access open to admit \
-                 everybody whom [access] does not exclude (docs/consul.md#decide-on-access)"
+                 everybody whom [access] does not exclude (docs/consul/migrating.md#decide-on-access)"
             );
             file.comment(&question);
             file.set("http_require_token", true);

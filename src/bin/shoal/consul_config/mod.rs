@@ -117,7 +117,7 @@ fn tags(consul: &mut ConsulSettings, file: &mut ShoalFile) -> Result<(), String>
         tags.extend(consul.text(&format!("locality.{key}"))?.map(|value| (key.to_owned(), value.into())));
     }
     if tags.contains_key("zone") || tags.contains_key("region") {
-        file.comment("The tags zone and region make DNS prefer nearby instances (docs/preference.md). `prefer = false` turns that off.");
+        file.comment("The tags zone and region make DNS prefer nearby instances (docs/reference/preference.md). `prefer = false` turns that off.");
     }
     if !tags.is_empty() {
         file.set("tag", tags);

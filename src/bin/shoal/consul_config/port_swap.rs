@@ -1,4 +1,4 @@
-//! Moves Consul's agent away from the ports that Shoal takes over, and back (`docs/consul.md`, step 3).
+//! Moves Consul's agent away from the ports that Shoal takes over, and back (`docs/consul/migrating.md`, step 3).
 //!
 //! One more file in Consul's directory overrides the ports, so the way back is to remove it. Only listeners that are on
 //! get a port there. A firewall does not know the new ports, so those listeners are restricted to loopback where

@@ -38,7 +38,7 @@ impl TrustedAccess {
     ) -> Result<Self, String> {
         if let Some(key) = restriction_of(consul) {
             return Err(format!(
-                "--trust would admit callers that Consul restricts with {key}: expected tokens instead (docs/access.md)"
+                "--trust would admit callers that Consul restricts with {key}: expected tokens instead (docs/operations/access.md)"
             ));
         }
         let http = http.ok_or("--trust needs Consul's plain HTTP, but ports.http turns it off")?;
@@ -87,7 +87,7 @@ impl TrustedAccess {
     pub(super) fn write(&self, file: &mut ShoalFile) {
         file.comment(
             "These callers may read, and register or deregister any instance, if they send no token. To administer the \
-             agent or to use Consul's servers, they need the socket or a token (docs/nomad.md#containers).",
+             agent or to use Consul's servers, they need the socket or a token (docs/consul/nomad.md#containers).",
         );
         file.set("http_trusted_networks", Vec::from_iter(self.networks.iter().map(ToString::to_string)));
         file.set("http_allow_remote", true);

@@ -14,7 +14,7 @@ pub(crate) const FOREIGN_NAME: &str = "example.com";
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 /// The file of the recipe that adds the agent to the global servers of systemd-resolved.
 pub(crate) const GLOBAL_DROP_IN: &str = "/etc/systemd/resolved.conf.d/shoal.conf";
-/// What the recipes of docs/dns.md create.
+/// What the recipes of docs/integrations/dns.md create.
 const RECIPE_FILES: [&str; 6] = [
     GLOBAL_DROP_IN,
     "/etc/systemd/system/systemd-resolved.service.wants/shoal-resolved.service",

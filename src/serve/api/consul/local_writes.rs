@@ -106,7 +106,7 @@ impl Call {
             self.permits(Permission::Steer).map_err(|failure| {
                 let text = format!(
                     "check {:?} has no ServiceID, so its failure would take every service of this host out of lookups: expected \
-                     the ServiceID of an instance, or an operator as the caller (docs/access.md); {}",
+                     the ServiceID of an instance, or an operator as the caller (docs/operations/access.md); {}",
                     definition.id.as_str(),
                     failure.text
                 );

@@ -1,4 +1,4 @@
-//! `query/*`: prepared queries. They are defined in configuration files; see `docs/links.md`.
+//! `query/*`: prepared queries. They are defined in configuration files; see `docs/operations/links.md`.
 
 use crate::model::{NodeId, PreparedQuery};
 use crate::serve::api::call::Call;

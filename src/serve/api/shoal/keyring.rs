@@ -83,7 +83,7 @@ pub(crate) async fn install(mut call: Call) -> HandlerResult {
         let text = format!(
             "key {id} has replaced this host's key on {member}, and installing it would send the new key \
              encrypted with the old key: expected a restart with key_file and the former_ settings \
-             (docs/transitions.md)"
+             (docs/operations/transitions.md)"
         );
         return Err(Failure::new(StatusCode::CONFLICT, text));
     }

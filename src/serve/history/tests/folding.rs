@@ -76,7 +76,7 @@ fn lines_account_for_every_event_and_keep_their_order() {
 
 #[test]
 fn manual_lists_every_event() {
-    let page = include_str!("../../../../docs/history.md");
+    let page = include_str!("../../../../docs/reference/history.md");
     let missing: Vec<_> =
         EventName::ALL.iter().filter(|name| !page.contains(&format!("`{}`", name.as_str()))).collect();
     assert!(missing.is_empty(), "{missing:?}");

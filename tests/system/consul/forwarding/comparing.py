@@ -1,4 +1,4 @@
-"""What may differ between the client agent and Shoal. Each rule is in docs/consul.md or docs/compatibility.md."""
+"""What may differ between the client agent and Shoal. Each rule is in docs/consul/migrating.md or docs/consul/compatibility.md."""
 
 from __future__ import annotations
 

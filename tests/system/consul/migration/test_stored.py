@@ -11,7 +11,7 @@ from ..hosts import wait
 from .hosts import MigratingHost
 
 MASTER = "consul-master-token"
-# The policy of docs/consul.md, which does not cover keys.
+# The policy of docs/consul/migrating.md, which does not cover keys.
 DOCUMENTED_RULES = """
 agent_prefix "" { policy = "read" }
 node_prefix "" { policy = "read" }

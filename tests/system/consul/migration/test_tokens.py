@@ -1,4 +1,4 @@
-"""The rules for tokens in docs/consul.md and docs/reference/consul-sync.md."""
+"""The rules for tokens in docs/consul/migrating.md and docs/consul/sync.md."""
 
 import pytest
 

@@ -1,1 +1,1 @@
-"""The commands of docs/consul.md, word for word, with ACLs, TLS, Patroni and Nomad."""
+"""The commands of docs/consul/migrating.md, word for word, with ACLs, TLS, Patroni and Nomad."""

@@ -1,4 +1,4 @@
-"""Moves three hosts from Consul to Shoal and back with the commands of docs/consul.md.
+"""Moves three hosts from Consul to Shoal and back with the commands of docs/consul/migrating.md.
 
 Patroni runs `db`, Nomad runs `web`, and a definition file has `cache`. Callers on each host look them up over HTTP and
 DNS. They may go without an answer for as long as the page says. After each step, every host must return exactly the

@@ -10,7 +10,7 @@
 //! 3. *Address family*, but never so that a standby replaces a primary. Applications ask for A and AAAA records together.
 //! 4. *Rank* ([`super::preference`]).
 //!
-//! `docs/preference.md` states the rule for users, and the agent's test `lookup_model` compares every interface with it.
+//! `docs/reference/preference.md` states the rule for users, and the agent's test `lookup_model` compares every interface with it.
 
 mod address;
 mod concession;

@@ -83,7 +83,7 @@ fn passing<'a>(view: &'a View, service: &str) -> Vec<&'a Arc<Instance>> {
     view.instances_of(service).filter(passes).map(|(_, instance)| instance).collect()
 }
 
-/// The health as `docs/service-health.md` defines it, from a lookup.
+/// The health as `docs/reference/service-health.md` defines it, from a lookup.
 fn health_from_lookup(view: &View, service: &str) -> ServiceHealth {
     let request = LookupRequest::new(service, Some(PreferenceScope::Zone));
     let found = view.lookup(&request).instances;

@@ -53,7 +53,7 @@ shoal_tokens: {}
 # The contents of other secret files by name, such as a TLS key. Settings refer to them as /etc/shoal/ansible/NAME.
 shoal_secret_files: {}
 
-# Rules for protected services (docs/protected-services.md), the same on all hosts. They appear in diffs.
+# Rules for protected services (docs/operations/protected-services.md), the same on all hosts. They appear in diffs.
 #
 #   shoal_protect:
 #     - { services: [postgres], keys: ["ed25519:..."] }

@@ -63,7 +63,7 @@ def wait(module: Any, obstacle: Callable[[], str | None]) -> None:
 
 
 def key_id(module: Any, text: str | None = None) -> str:
-    """The public ID of a key, by default the module's, as docs/protocol.md defines it."""
+    """The public ID of a key, by default the module's, as docs/internals/protocol.md defines it."""
     try:
         key = base64.b64decode((text or module.params["key"]).strip(), validate=True)
     except ValueError:

@@ -1,4 +1,4 @@
-//! Compares `shoal resolve` and templates with the rule in `docs/preference.md`, as the library's test of the same name
+//! Compares `shoal resolve` and templates with the rule in `docs/reference/preference.md`, as the library's test of the same name
 //! does for the agent's own interfaces.
 
 #[allow(dead_code, reason = "the library's test uses more of it")]

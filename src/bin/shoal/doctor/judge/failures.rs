@@ -58,8 +58,8 @@ pub(super) fn judge(facts: &Facts, is_explained: impl Fn(&Member) -> bool, repor
                 .means("their hosts are down or were terminated, or the network or a firewall separates them \
                     from this host")
                 .remedy(format!(
-                    "if they should be running, run `shoal doctor` on {}; for hosts that come and go see docs/autoscaling.md, \
-                     and for a separate network segment docs/segments.md",
+                    "if they should be running, run `shoal doctor` on {}; for hosts that come and go see docs/operations/autoscaling.md, \
+                     and for a separate network segment docs/operations/segments.md",
                     pressing[0].name
                 )),
         );

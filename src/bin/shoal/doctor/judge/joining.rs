@@ -147,7 +147,7 @@ fn program_failed(facts: &JoinProgramFacts, is_alone: bool) -> Option<DoctorFind
         ),
     };
     let seen = format!("its last run, {} ago: {}", show_span(facts.ago_ms?), facts.trouble.as_ref()?);
-    let remedy = "run the command as the agent's user, with the agent's environment (docs/autoscaling.md); `shoal reload` makes \
+    let remedy = "run the command as the agent's user, with the agent's environment (docs/operations/autoscaling.md); `shoal reload` makes \
                   the agent run it again, and a change of `join` needs a restart";
     Some(
         DoctorFinding::new(FindingName::JoinProgramFailed, severity, &facts.program)
@@ -174,7 +174,7 @@ fn reach_remedy(join: &JoinFacts, bound: &str) -> String {
     format!(
         "run `shoal doctor` on the host at {address}: if datagrams of this agent arrive there and are dropped, it says \
          why; otherwise allow incoming UDP there and on this host, at {bound} (`nft list ruleset`), or see \
-         docs/segments.md if the two are separated on purpose"
+         docs/operations/segments.md if the two are separated on purpose"
     )
 }
 

@@ -20,10 +20,10 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             facts.key_report.migration.is_some() || e.strangers.iter().any(|it| it.why == "unknown_key");
         let remedy = if others_encrypt {
             "other hosts encrypt already: if they are this host's cluster, start this agent with the cluster's key file \
-             (--key-file FILE, mode 0600), and without allow_plaintext; otherwise see docs/transitions.md"
+             (--key-file FILE, mode 0600), and without allow_plaintext; otherwise see docs/operations/transitions.md"
         } else {
             "generate a key with `shoal keygen keys`, copy the file to all hosts with mode 0600, set key_file, \
-             former_plaintext and former_until, and restart the agents one by one (docs/transitions.md)"
+             former_plaintext and former_until, and restart the agents one by one (docs/operations/transitions.md)"
         };
         report.add(
             DoctorFinding::new(FindingName::GossipInPlain, Severity::Warning, &e.node)
@@ -60,7 +60,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 .means(format!("a rotation has just started, or did not reach {missing}: {then}"))
                 .remedy(format!(
                     "wait a minute; if the key is still missing, run `shoal doctor` on {missing}; if a leaked key is being \
-                     replaced, finish that instead of copying keys between hosts (docs/transitions.md)"
+                     replaced, finish that instead of copying keys between hosts (docs/operations/transitions.md)"
                 )),
         );
     }
@@ -112,7 +112,7 @@ fn judge_migration(facts: &Facts, report: &mut DoctorReport) -> bool {
              restart this agent, or give the hosts that you trust the new configuration and restart their \
              agents"
         } else {
-            "restart all agents with the new configuration before that time (docs/transitions.md); `shoal migration` lists them"
+            "restart all agents with the new configuration before that time (docs/operations/transitions.md); `shoal migration` lists them"
         };
         report.add(
             DoctorFinding::new(FindingName::TransitionOpen, Severity::Warning, &e.node)

@@ -116,7 +116,7 @@ fn explain(facts: &Facts, link: &ClusterLink, here: &LinkCounts) -> DoctorFindin
             .remedy(
                 "on each gateway host behind NAT, set advertise_wan to the address at which the other cluster sees it, and \
                  restart its agent. If that is set, the NAT may change the port: forward a fixed UDP port to each gateway host, \
-                 and put it into advertise_wan. Otherwise allow UDP in both directions (docs/segments.md)",
+                 and put it into advertise_wan. Otherwise allow UDP in both directions (docs/operations/segments.md)",
             );
     }
     if here.unanswered.is_empty() && here.datagrams_sent == 0 {
@@ -134,7 +134,7 @@ fn explain(facts: &Facts, link: &ClusterLink, here: &LinkCounts) -> DoctorFindin
             "check that the addresses in `join` of this [[link]] belong to cluster {cluster}. Then run `shoal doctor` there, because \
              only the receiver can tell a wrong key or name. That agent needs the same key_file, \
              cluster = {cluster:?} (if it was renamed, put its new name into this [[link]]), and [[link]] cluster = {own:?}. \
-             If nothing arrives there, open the gossip port for UDP between the speakers of both clusters (docs/segments.md), \
+             If nothing arrives there, open the gossip port for UDP between the speakers of both clusters (docs/operations/segments.md), \
              and set advertise_wan on each gateway host behind NAT, in either cluster"
         ))
 }

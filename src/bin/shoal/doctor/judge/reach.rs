@@ -120,7 +120,7 @@ fn segments(facts: &Facts, blocked: &[&LinkFacts]) -> DoctorFinding {
             "the cluster spans network segments that cannot reach each other, as with a DMZ or hub and spoke; every member \
              probes every other one, so healthy members are suspected and marked failed",
         )
-        .remedy(format!("allow UDP port {port} between all members, or run one cluster in each segment and link them: docs/segments.md"))
+        .remedy(format!("allow UDP port {port} between all members, or run one cluster in each segment and link them: docs/operations/segments.md"))
 }
 
 fn failed(node: &str, seen: String) -> DoctorFinding {
@@ -149,7 +149,7 @@ fn unanswered(facts: &Facts, link: &LinkFacts) -> DoctorFinding {
     let allow = |from: &str, port: &str| {
         format!(
             "`nft insert rule inet filter input ip saddr {from} udp dport {port} accept`, and check firewalls in between; \
-             if the two are separated on purpose, see docs/segments.md"
+             if the two are separated on purpose, see docs/operations/segments.md"
         )
     };
     match (link.small.arrived, link.status.as_str()) {
@@ -230,7 +230,7 @@ mod tests {
         let [one] = &found[..] else { panic!("{found:#?}") };
         assert_eq!((one.name.as_str(), one.about.as_str()), ("segments", "n1 -> n4, n5, n6"));
         assert!(
-            one.seen.ends_with("it does reach n2, n3") && one.remedy.ends_with("docs/segments.md"),
+            one.seen.ends_with("it does reach n2, n3") && one.remedy.ends_with("docs/operations/segments.md"),
             "{one:?}"
         );
     }

@@ -14,7 +14,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             DoctorFinding::new(FindingName::SocketOpenToAll, Severity::Warning, &socket.path)
                 .seen(format!("mode {:04o}: every user of this host can connect to {}", socket.mode, socket.path))
                 .means("unless rules under [access] name who may, every user can change services or make the agent leave")
-                .remedy("set socket_mode = \"0660\" and socket_group in the configuration, or rules under [access] (docs/access.md)"),
+                .remedy("set socket_mode = \"0660\" and socket_group in the configuration, or rules under [access] (docs/operations/access.md)"),
         );
     }
     report.pass_since(before, "socket", format!("{} has mode {:04o}", socket.path, socket.mode));

@@ -15,7 +15,7 @@ pub(super) const ACLS_END: &str = "Consul has ACLs, but Shoal does not check the
     read and register every service, and `shoal consul` copies the registrations to Consul with its own \
     token: restrict that with [access] and http_token_file";
 pub(super) const SERVERS_END: &str = "Consul's servers are not copied: if programs look up the service `consul`, define it \
-    in Shoal on the hosts whose API they should use (docs/nomad.md#define-the-service-consul)";
+    in Shoal on the hosts whose API they should use (docs/consul/nomad.md#define-the-service-consul)";
 /// Names in one finding.
 const NAMES_MAX: usize = 10;
 
@@ -164,7 +164,7 @@ fn lost_listeners(consul: &Value, shoal: &Value) -> Vec<String> {
             "HTTP",
             "http",
             "in step 3, pass `--trust NETWORK` to `shoal consul config` for each of their networks, or give them tokens if \
-             Consul has ACLs (docs/nomad.md#containers)",
+             Consul has ACLs (docs/consul/nomad.md#containers)",
         ),
         (
             "HTTPS",
@@ -174,7 +174,7 @@ fn lost_listeners(consul: &Value, shoal: &Value) -> Vec<String> {
         (
             "DNS",
             "dns",
-            "before step 3, give them a resolver that forwards to loopback (docs/containers.md#look-up-services-from-a-container)",
+            "before step 3, give them a resolver that forwards to loopback (docs/integrations/containers.md#look-up-services-from-a-container)",
         ),
     ];
     let is_loopback =

@@ -12,7 +12,7 @@
 //!
 //! # Design
 //!
-//! `docs/protocol.md` specifies messages and timing (sections 9 to 13). This is why they are as they are.
+//! `docs/internals/protocol.md` specifies messages and timing (sections 9 to 13). This is why they are as they are.
 //!
 //! **Identities are 16 bytes**: a hash of the node's name and an *epoch* (the generation in the upper 48
 //! bits, renewals within it in the lower 16). Foca compares identities with all members at every datagram, so

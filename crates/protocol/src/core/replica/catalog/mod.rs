@@ -7,7 +7,7 @@
 //!
 //! # Design
 //!
-//! `docs/protocol.md` (section 14) specifies tables and digests.
+//! `docs/internals/protocol.md` (section 14) specifies tables and digests.
 //!
 //! **Deletions are not remembered for ever.** A table holds the entries, each with the version of its write,
 //! and `complete_to`: all writes up to that version are accounted for. A write at or below it that is missing

@@ -59,20 +59,20 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ("evict prune forget", "`shoal force-leave NODE` removes a failed node"),
     (
         "kv lock session txn",
-        "Shoal has no key-value store, locks or sessions; an agent can pass such requests on to Consul (docs/consul.md#forward-keys-sessions-and-acls)",
+        "Shoal has no key-value store, locks or sessions; an agent can pass such requests on to Consul (docs/consul/migrating.md#forward-keys-sessions-and-acls)",
     ),
-    ("snapshot backup restore", "the cluster needs no backup; docs/backup.md says how to back up a host"),
+    ("snapshot backup restore", "the cluster needs no backup; docs/operations/backup.md says how to back up a host"),
     (
         "operator raft leader",
         "Shoal has no servers and no leader; `shoal members` lists the nodes, and `shoal doctor` checks them",
     ),
     (
         "acl token login logout policy",
-        "`shoal keygen FILE` creates a secret for [tokens] in the agent's configuration, and [access] grants rights (docs/access.md)",
+        "`shoal keygen FILE` creates a secret for [tokens] in the agent's configuration, and [access] grants rights (docs/operations/access.md)",
     ),
     (
         "connect intention mesh envoy",
-        "Shoal has no service mesh; `shoal xds --help` configures gRPC clients, and docs/xds.md covers Envoy",
+        "Shoal has no service mesh; `shoal xds --help` configures gRPC clients, and docs/integrations/xds.md covers Envoy",
     ),
     ("datacenters clusters peering federation links", "`shoal link` lists the linked clusters"),
     ("template templates", "`shoal render TEMPLATE OUT` renders a file and keeps it up to date"),
@@ -124,7 +124,7 @@ pub(super) const PHRASES: &[(&str, &str, &str)] = &[
     (
         "keyring",
         "rotate add",
-        "run `shoal keygen FILE`, then `shoal keyring install --key-file FILE`, `shoal keyring use` and `shoal keyring remove` (docs/keys.md)",
+        "run `shoal keygen FILE`, then `shoal keyring install --key-file FILE`, `shoal keyring use` and `shoal keyring remove` (docs/operations/keys.md)",
     ),
     ("agent", "start run", "`shoal agent` runs the agent, and takes no subcommand"),
     ("agent", "stop restart leave", "`shoal stop` stops the agent for a restart, and `shoal leave` for good"),
@@ -263,7 +263,7 @@ pub(super) const ARGUMENTS: &[(&str, &str)] = &[
     ("resolve services", "give one service at a time, and use `--tag TAG` to filter"),
     ("checks watch", "give one service at a time, or none for all"),
     ("demo", "use `--script 'kill n3; settle'` for steps"),
-    ("link", "links are [[link]] tables in the agent's configuration (docs/links.md)"),
+    ("link", "links are [[link]] tables in the agent's configuration (docs/operations/links.md)"),
 ];
 
 /// Whether `word` is one of the `words` of a line.

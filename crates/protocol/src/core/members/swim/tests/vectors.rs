@@ -1,4 +1,4 @@
-//! The test vectors of `docs/protocol.md` about suspicions: which members are witnesses, and how long a
+//! The test vectors of `docs/internals/protocol.md` about suspicions: which members are witnesses, and how long a
 //! suspect has to refute. `UPDATE_VECTORS=1` rewrites the file.
 
 use super::*;

@@ -1,4 +1,4 @@
-//! The test vectors of `docs/protocol.md` for what all agents must compute alike: the digests of rows and
+//! The test vectors of `docs/internals/protocol.md` for what all agents must compute alike: the digests of rows and
 //! tables, and the tree of digests. `UPDATE_VECTORS=1` writes the file again.
 
 use crate::core::config::Config;
