@@ -1,5 +1,5 @@
 # A Compose project whose applications call `consul:8500` without a token. Only the service `consul` differs from the
-# project's file for Consul. See docs/integrations/containers.md.
+# project's file for Consul. See docs/consul/tools.md.
 services:
   # This replaces `image: hashicorp/consul` and `command: agent -dev -client 0.0.0.0`.
   consul:

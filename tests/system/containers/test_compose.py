@@ -58,7 +58,7 @@ def compose(module_sandbox, docker, image):
     project = module_sandbox.home / "shop"
     (project / "consul.d").mkdir(parents=True)
     shutil.copy(EXAMPLE, project)
-    (definition,) = Page.read("docs/integrations/containers.md").section("Replace Consul").blocks("hcl")
+    (definition,) = Page.read("docs/consul/tools.md").section("Replace Consul").blocks("hcl")
     (project / "consul.d/pages.hcl").write_text(definition)
 
     def attempt(*words):

@@ -24,7 +24,7 @@ RENDERING = Page.read("docs/integrations/rendering.md")
 DEPLOYING = Page.read("docs/integrations/deploying.md")
 MONITORING = Page.read("docs/operations/monitoring.md")
 CONTAINERS = Page.read("docs/integrations/containers.md")
-UPGRADING = Page.read("docs/upgrading.md")
+CHANGELOG = Page.read("CHANGELOG.md")
 OUTAGE_S = 150
 RECOVERY_S = 20
 RESOLVES = f"getent hosts intranet.acme && getent hosts web.service.consul | grep -F {BACKEND}."
@@ -101,7 +101,7 @@ def test_old_drop_in_is_reported_and_its_replacement_restores_dnssec(first):
     assert first.succeeds("getent hosts forged.acme")
     assert findings(first) == ["resolver_not_forwarding"]
 
-    follow(Block.all_of(UPGRADING.section("Replace an old resolver")), {"old-drop-in": [first]})
+    follow(Block.all_of(CHANGELOG.section("Replace an old resolver", level=3)), {"old-drop-in": [first]})
     wait_until_all_succeed(first, [RESOLVES])
     assert findings(first) == []
 
