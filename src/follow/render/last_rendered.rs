@@ -8,6 +8,9 @@
 //!
 //! The data is about twelve times as large as a typical output, so a large file is [patched](super::patched_file) instead of
 //! rewritten.
+//!
+//! The file has mode 0600. A running renderer creates it, whereas `--once` only updates an existing one. Without the data, a running
+//! renderer still creates a missing output file, in which unknown services are empty.
 
 use super::gaps::CatalogGaps;
 use super::patched_file;

@@ -4,6 +4,9 @@
 //! decide. The current catalog must not decide either, because the name would then switch to another service exactly when
 //! its own is down. So a name means the first of its [readings] that has ever had an instance, and `@NAME` is syntax once
 //! that link has existed. These facts are saved next to the output files, so that a restart changes no meaning.
+//!
+//! If an output file lacks its saved facts and a name has an unknown cluster, the file is replaced only if it loses no address, port
+//! or hostname. Otherwise the template fails. This does not apply if a number follows the `@`.
 
 use super::service_name::{NameReading, readings};
 use super::table::{ANY_CLUSTER, TOPICS_MAX};

@@ -2,7 +2,8 @@
 //!
 //! These servers block a host after 100 connections that break off during the handshake (`max_connect_errors`). A login that is
 //! denied does not count. So a port check that is greeted by such a server logs in as a user who does not exist. Unlike a check that
-//! withholds its last ACK, that still shows whether the server hangs.
+//! withholds its last ACK, that still shows whether the server hangs. Only a member's first port check of a server since that member
+//! started counts as an error.
 //!
 //! The packets are those of the connection phase in MySQL's client/server protocol.
 

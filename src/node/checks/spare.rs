@@ -3,6 +3,16 @@
 //! A shortage often hits the host's servers too, so a check that could not run is tried again with spare resources. Linux can
 //! disconnect a TCP socket and connect it again, so one socket for each IP version serves all checks in turn. If only ports are
 //! short, a new socket binds to a port that the kernel does not assign. UDP checks share a socket that an earlier run has left.
+//!
+//! If that does not help, the check's last result stands for up to a minute. In these cases, it fails at once instead:
+//!
+//! - The repeated check fails, with the spare socket or from one of the [`SPARE_PORTS`].
+//! - The instance has this host's address, and its TCP port has no listener, or a queue of connections that does not shrink for a
+//!   second. UDP checks are exempt.
+//! - The instance has `single_writer` or `on_agent_failure = "critical"`. For a node check, one such instance is enough.
+//! - The whole host is out of memory or file handles (ENOMEM, ENFILE).
+//! - Other programs have used up most of a process limit that they share with the agent, such as a container's.
+//! - A script has started, and then fails because it cannot start a process of its own.
 
 use super::net::CheckAddress;
 use socket2::{Domain, Socket, Type};

@@ -12,6 +12,9 @@
 //! address of the same interface, or of the interface with the default route. Any other address is used only
 //! after a while, and only until a better one appears. Another bridge's address is never used: every host has
 //! the same one, so callers would connect to themselves.
+//!
+//! A switch takes a few seconds within an interface or to the one with the default route, and about 15 seconds to any other. The
+//! peers' IP version is that of the join addresses. If those are absent or mixed, it is that of the previous peers, and else IPv4.
 
 use super::{Family, HostNetwork, NoAddress, has_address};
 use crate::host::os;

@@ -1,4 +1,7 @@
 //! Reads the data directory, and decides without further I/O what the next run makes of it.
+//!
+//! A reboot is detected through Linux's boot ID, so a wrong clock does not matter. Containers share their host's boot ID. On macOS,
+//! which lacks this ID, check results survive a reboot.
 
 use crate::core::start::{SavedMembership, StartDecision, WantedMembership};
 use crate::model::RememberedMember;

@@ -9,6 +9,8 @@
 //! Otherwise they would remain until process 1 reaps them, which in a container may never happen.
 //!
 //! Processes of other users can neither be read nor killed.
+//!
+//! A script check's mark is the variable `_SHOAL_CHECK_RUN`.
 
 use crate::host::os::{self, RunningProcess};
 use nix::sys::signal::{Signal, kill, killpg};

@@ -1,4 +1,6 @@
 //! An alias check depends on the instance that it follows, without ever looking it up.
+//!
+//! So its count of lookups increases whenever somebody lists the callers.
 
 use crate::model::{CheckKind, InstanceId, copy_id};
 use crate::view::{Node, View};

@@ -2,6 +2,9 @@
 //!
 //! Monitors and many proxies do so, and their lookups say nothing about whether a service is needed. They cannot be ignored
 //! either, because a proxy may be the only user of a service.
+//!
+//! A caller is broad once it has looked up at least 80 % of all services, and at least five. In a cluster with only three or four
+//! services, it must look up all of them.
 
 use crate::view::View;
 use shoal_types::api::ListedCaller;

@@ -1,4 +1,10 @@
 //! Writes the lookups of all interfaces into the table.
+//!
+//! A dotted name such as `v2.web` can mean the service `web` with the tag `v2`, or a service named `v2.web`. If no instance matches,
+//! the lookup is recorded under both `web` and `v2.web`.
+//!
+//! A failover by an xDS client is not recorded with a cluster. `shoal watch --cluster any` is recorded twice: under `any`, and under
+//! the cluster that it is streaming from.
 
 use super::coverage::MemberLeave;
 use super::identities::{CallerIdentities, CallerSource, SavedProvider};

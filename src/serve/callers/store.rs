@@ -3,6 +3,10 @@
 //! The file is JSON, and is replaced as a whole. No lookup waits for it. A new caller is saved within a second or two, because
 //! losing one could make a service look unused; counts and times follow within a minute. Whenever the file may have missed
 //! more than that, its rows stay, but the recording counts as having begun anew.
+//!
+//! Open watches are saved only every ten minutes. So the records count as outdated if the agent restarts after a crash and its last
+//! save is over 15 minutes old, and also if they come from a backup. The agent cannot notice the restoration of a disk snapshot that
+//! is less than 15 minutes old, or that was taken while it was stopped.
 
 use super::coverage::MemberLeave;
 use super::identities::SavedProvider;

@@ -3,6 +3,9 @@
 //! A request to the loop cannot carry its caller, because its type is public and exhaustive. But the loop publishes a change
 //! before it responds. So the API lists each request here for as long as it waits, and a change belongs to the
 //! listed request that explains it most directly. If several do, the history names only what their authors share.
+//!
+//! So the program's name is omitted if the agent cannot tell concurrent requests apart, and also if it cannot see the process. A change
+//! can also be attributed to a definition file, a reload, a `force-leave`, or a process exit that `shoal run` reports.
 
 use crate::model::{HolderCommand, LocalCommand, shorten_output, without_passwords};
 use crate::node::request::Request;

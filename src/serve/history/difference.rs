@@ -2,6 +2,9 @@
 //!
 //! The observation of a change points to the record that it replaced, so this needs no copy of the catalog. Records are
 //! destructured, so that a new field cannot be forgotten. Fields that affect routing come first, because the text is bounded.
+//!
+//! Values are truncated to 60 characters, and the list to 600 bytes. For changes that were made while the agent was down, the list
+//! covers only an instance's status, priority, address, port and tags.
 
 use super::state::InstanceState;
 use crate::client::{Endpoint, format_duration};

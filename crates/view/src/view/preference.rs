@@ -8,6 +8,9 @@
 //! A silent host may only be late. So doubts about hosts do not count if excluding them would more than double the load of
 //! the remaining instances. Callers on silent hosts do not add to that load: the smaller side of a partition can exclude
 //! most of a service. When silent hosts are kept, zones do not count either, because the caller's zone may have no others.
+//!
+//! So half of a service's weight must normally remain, and that threshold is multiplied by the fraction of hosts that still respond,
+//! rounded up to the next eighth. If half of the hosts respond, only a quarter of the weight must remain.
 
 use super::zones::ZoneCensus;
 use super::{FoundInstance, HostDoubt, View};

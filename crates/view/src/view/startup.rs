@@ -12,6 +12,10 @@
 //! | [`ReadKind::Overview`] | waits, then returns | returns                      | returns | returns           | returns              |
 //!
 //! [`ViewReader::settled`](super::ViewReader::settled) is the wait, and [`View::can_answer`] decides afterwards.
+//!
+//! The wait lasts up to 8 s, and requests that still wait when the agent exits fail with SERVFAIL or status 503. Failover to a linked
+//! cluster waits and fails in the same way, because the local cluster may have instances. Clusters that are linked through this host
+//! keep their last known state meanwhile.
 
 use super::{FoundInstance, LookupRequest, View, fold};
 use crate::model::{CatalogState, NodeKey};

@@ -11,6 +11,9 @@
 //!
 //! A zone without a region is the same as a zone of that name with one. Hosts often have only a `zone` tag while
 //! registrations name both, and a `region` tag is rolled out one host at a time.
+//!
+//! A host whose agent has failed counts as live while its services accept connections. A zone's capacity is the sum of its instances'
+//! passing weights. Instances with a warning count only if no instance is passing, and those with weight 0 only if all weights are 0.
 
 use super::table::MemberView;
 use crate::model::{NodeKey, ServiceLocality};

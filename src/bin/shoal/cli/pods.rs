@@ -1,7 +1,8 @@
 //! The flags of `shoal pods`; see [`crate::registrar::pods`].
 //!
 //! The command locks `agent.pods-NODE.lock`, next to the agent's socket. The kernel releases the lock when the process
-//! exits, so a leftover file is harmless.
+//! exits, so a leftover file is harmless. Locking is skipped if the file cannot be created, or if the agent is reached
+//! over TCP.
 
 use super::support::args::Common;
 use crate::console::Exit;

@@ -2,6 +2,9 @@
 //!
 //! The wrapper is a subreaper, so even a daemon stays its descendant. A process group would lose the command of `shoal run`,
 //! and a mark in the environment would lose nginx, which overwrites it.
+//!
+//! It forwards SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2. Killing the wrapper kills the application, except for daemons
+//! that overwrite their environment.
 
 use super::applications::{MARK, MessageStream, WrapperMessage};
 use super::directory::{HostDescription, SandboxDescription, WRAPPER_SOCKET};

@@ -9,6 +9,16 @@
 //!
 //! It is never synced: a crash of the process leaves it in the page cache, and after a crash of the host the boot ID differs. It is
 //! a cache, so a version that changes its types only has to change the magic.
+//!
+//! Only agents on Linux save the file, and embedded nodes never do. After a failed write, or when disk space runs low, the agent
+//! deletes the file and recreates it later. A new run ignores the file, and logs why, in these cases:
+//!
+//! - The host was rebooted, or the agent left the cluster.
+//! - The agent was down for longer than both `verify_max` and `restart_grace`.
+//! - The node name or cluster name has changed, or the key file is unrelated to the saved keyring. A migration with `former_`
+//!   settings keeps the catalog.
+//! - An older version of Shoal has run since the file was saved.
+//! - The file is damaged, incomplete or not writable.
 
 mod writer;
 

@@ -10,6 +10,9 @@
 //! never excludes a member that is reachable.
 //!
 //! This module does not affect membership: probing, gossip and repair use the actual state of a member.
+//!
+//! While a returned member is still shown as failed, its instances are a last resort, unless a port check kept them usable. The
+//! flapping state clears only after a period without suspicions. Agents' counts can differ, and so can their rankings for a while.
 
 use super::{FORGIVEN_AFTER_PENALTIES, penalty};
 use crate::core::config::Config;

@@ -17,6 +17,11 @@
 //! first step is locked out, as it would be a moment later. For the same reason a silent host gets [`SILENCE_MAX`] to return.
 //! Waiting for good would be worse, because new hosts cannot join until the switch, and a fleet of spot machines always has a
 //! failed member. Once such a host is waiting, that harm is certain, so the time shrinks to [`URGENT_SILENCE_MAX`].
+//!
+//! An agent with an unrelated key file also follows former peers that have already changed their key. It keeps the remote drains
+//! during such a rollout, but not when it moves to another cluster.
+//!
+//! If all agents have restarted together, they no longer know when a member failed, so they count from the restart.
 
 use crate::model::{Instant, KeyId, NodeName, NodeRecord};
 use std::time::Duration;

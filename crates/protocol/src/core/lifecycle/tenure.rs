@@ -4,6 +4,14 @@
 //! Only the node itself knows how it got the name. If the previous holder may merely be away, or was never asked, the node is on
 //! *probation* for a restart grace. Meanwhile it makes only a newcomer's claim against a node that had the name before it. Both
 //! sides still compare the same two claims, so this works with rivals of every version.
+//!
+//! So a new host is displaced again if the previous one returns within `restart_grace`, in either of these ways:
+//!
+//! - Its agent starts with its data directory, after an announced restart.
+//! - It was frozen, hung or cut off, but not yet marked as failed when the new host joined.
+//!
+//! An agent that returns later, or after a crash, is refused like any other duplicate. When two clusters merge, the agent that
+//! started last keeps the name.
 
 use crate::core::context::Cx;
 use crate::model::{Generation, Instant};

@@ -11,6 +11,12 @@
 //!   reported members once one of many has come back.
 //!
 //! Without reports this part sends nothing and has no timer. Verdicts are not affected.
+//!
+//! Where the ping is omitted, in a cluster of more than 64 hosts, a doubted report counts after half a second. Reports are trusted
+//! again after a minute without a false one.
+//!
+//! If three or more hosts fall silent at once, callers keep each of them until this agent has confirmed the outage by trying that
+//! host's ports for 0.3 s. It tries only hosts that it has probed before.
 
 use crate::core::bucket::{Bucket, Rate};
 use crate::core::config::Config;

@@ -6,6 +6,17 @@
 //! Another restarted agent may have saved a later table of such a member. So this one keeps asking, and takes over the withdrawals.
 //!
 //! Lookups first wait a moment, because a peer's catalog is better and normally takes milliseconds.
+//!
+//! A member that no peer mentions expires in three steps:
+//!
+//! | time | member state | the member's instances |
+//! |---|---|---|
+//! | at start-up | suspect | stay in use, but lookups prefer other hosts if no service port is open |
+//! | 30 s after the last contact | failed | stay in use if their ports are open, which the agent checks every 10 s |
+//! | `verify_max` later | failed | are critical |
+//!
+//! The 30 s are the longer of `restart_grace` and the isolation timeout. A member that had announced a restart is marked as failed when
+//! that restart times out. The agent's downtime counts towards these limits, so repeated restarts do not extend them.
 
 use super::availability::PortChecks;
 use super::swim::{Peer, Peers};

@@ -1,4 +1,8 @@
 //! Finds the roles that cannot spare an instance. A flapping check of such a role is not damped; see [`crate::core::damping`].
+//!
+//! A role consists of a service's instances with the same tags and named ports, except drained ones and those on dead hosts. It
+//! cannot spare an instance while less than half of its weight passes. A standby counts as much as the heaviest instance, so traffic
+//! does not bounce between a flapping primary and its standby.
 
 use crate::core::context::Cx;
 use crate::core::damping::InstanceRole;

@@ -10,6 +10,9 @@
 //! 4. **Flapping or unchecked.** An instance whose agent keeps failing or is down ranks before silent ones.
 //!    While its agent is quarantined it is a
 //!    [last resort](crate::view::verdict), unless its port was open.
+//!
+//! After the owner's restart or pause, its check results remain valid until the check next has a result or its TTL expires, even if a
+//! port check had excluded the instance. A pause extends a TTL by its own length, up to one TTL, because heartbeats may be waiting.
 
 use crate::model::{OnAgentFailure, Port, PortToCheck, PortTrouble, Silence};
 use crate::view::View;

@@ -2,6 +2,14 @@
 //!
 //! The plan follows from the present objects alone, so a new node agrees with one that has seen every change. Within that
 //! limit, adding a port or a Service only adds names.
+//!
+//! If several registrations of one pod want the same bare name, their first ports are compared by these rules, in order:
+//!
+//! 1. Prefer a port without `metrics` in its Service name, Service port name or container port name.
+//! 2. Prefer a port that the pod declares.
+//! 3. Prefer the oldest Service, and rank the pod's independent registration last.
+//!
+//! A Service gets the bare name if its first port forwards to the winning pod port.
 
 use super::annotations::{add_valid, settings};
 use super::inventory::{Inventory, default_name};

@@ -1,4 +1,15 @@
 //! Starts the application in a fresh sandbox, causes one fault, repairs it, and probes all the while.
+//!
+//! 1. The sandbox starts with the profile `lan`, and the trial waits until the application has started.
+//! 2. The fault begins. Ten probes start every second, whether or not earlier ones have finished. Each has the `--deadline`, which
+//!    cannot be 0.
+//! 3. The fault ends after at least `--hold`, once 30 probes in a row have succeeded. Otherwise it ends after 12 s, which allows for
+//!    a hung primary, or for a `cut` after 22 s, which allows for `shoal proxy`. Pending probes finish first, because the repair
+//!    would rescue them.
+//! 4. Probes continue until 30 in a row succeed, or for 15 s plus the time that the start took. A note says if an instance has not
+//!    returned by then.
+//!
+//! A trial is repeated, alone, if the machine was too busy to send a probe within a second of its time.
 
 use super::ExploreArgs;
 use super::plan::{DELAY_MS, FaultKind, LOSS_PERCENT, PlannedFault};

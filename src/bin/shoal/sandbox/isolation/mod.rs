@@ -11,6 +11,11 @@
 //!
 //! Each boot gets a new network namespace. Otherwise the kernel would remember the connections from before a power cut, and
 //! deliver their last data afterwards.
+//!
+//! An ordinary user gets a user namespace that maps only that user. Such a user cannot call `shoal sandbox exec` from inside a host,
+//! but can call the other subcommands. With `CAP_SYS_ADMIN`, `CAP_NET_ADMIN` and `CAP_NET_RAW`, no user namespace is created.
+//!
+//! A host that sends at full speed can lose frames of its other connections. That is rare if `net.core.rmem_max` is 4 MiB or more.
 
 mod fabric;
 mod namespaces;

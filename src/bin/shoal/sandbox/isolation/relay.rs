@@ -1,4 +1,8 @@
 //! Carries TCP connections and UDP datagrams from a port in one network to an address in another.
+//!
+//! Forwards and exposed ports use this, and so do each agent's HTTP and DNS addresses on the machine's loopback. While the agent is
+//! dead, connections to those addresses are therefore reset instead of refused. If a host loses power, its connections to an exposed
+//! port stay open but carry nothing, and are reset when the host is back.
 
 use super::stack::NetworkStack;
 use futures_util::FutureExt as _;

@@ -10,6 +10,14 @@
 //!
 //! Time alone does not make an agent complete while it has reached nobody and a join address is silent. It does make it partial,
 //! when a running agent would have given up its peers' instances too.
+//!
+//! | agent | waits for | remaining wait once a majority has responded |
+//! |---|---|---|
+//! | has run before | the members that were live or had open ports when it stopped | `restart_grace` |
+//! | is new | the hosts named by its join addresses and join program; it counts itself towards the majority | 2 s |
+//!
+//! No agent waits for members that have left, or that had neither a data directory nor a fixed gossip port. An agent that had no peers
+//! in its last run has no reason to expect other hosts' services, so it becomes partial after only 30 s.
 
 mod sources;
 

@@ -13,6 +13,11 @@
 //! A claim repeats everything, including the `Receipt` from the last response: the instance's id and the holder's order of
 //! arrival. So the agent can restore a holder that it has forgotten, but not one that an operator has deregistered
 //! (*dismissed*). With bare heartbeats, the client would have to guess which of the two has happened.
+//!
+//! Once a new holder is ready, the definition's checks run again before they count, unless another holder still serves the instance.
+//!
+//! After a restart of the agent, every holder gets a full TTL for its next claim. Further restarts do not extend that TTL until a claim
+//! has arrived. A holder that was draining when the agent stopped, and sends no further claim, counts as released.
 
 mod choice;
 mod derive;

@@ -3,6 +3,8 @@
 //! The kernel completes handshakes for a frozen process. So a deputy shuts down the sending side of its connection, and waits.
 //! Nearly every server responds to that with a byte, EOF or a reset, whatever its protocol. A busy server does so late, because
 //! the connection waits in its queue. The deadlines therefore grow by the time that its last sign of life took.
+//!
+//! That extra time is at most 10 s, and a late sign of life counts at once.
 
 use super::queue::CHECK_EVERY;
 use crate::core::config::Config;

@@ -8,6 +8,9 @@
 //!
 //! A socket that a service manager has passed accepts connections before the command has even started. The command is then ready
 //! once it takes a connection from that socket's queue.
+//!
+//! Behind NAT, the command is ready once it listens on the instance's port. If the NAT also changes the port, the command is ready
+//! after five seconds, provided that it listens on any port and that the advertised address does not refuse connections.
 
 use super::port::CommandPort;
 use nix::unistd::Pid;

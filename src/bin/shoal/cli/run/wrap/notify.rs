@@ -2,6 +2,9 @@
 //!
 //! By default systemd accepts notifications only from the main process, which is this one. HAProxy and php-fpm also send
 //! `MAINPID=`, and systemd would then stop them directly, without the drain.
+//!
+//! A descendant of the command may run as another user. Its `READY=1`, `WATCHDOG=1`, `STATUS=`, `ERRNO=` and `EXTEND_TIMEOUT_USEC=`
+//! count as the main process's. `NotifyAccess=` applies to its other messages, if this process has `CAP_SYS_ADMIN`.
 
 use super::notify_socket::{NotifySocket, SocketLocation};
 use crate::console::output::Output;

@@ -3,6 +3,13 @@
 //! It is the same kind of socket as the service manager's, which is normally a path. Many libraries support only paths, and
 //! Puma exits if it gets an abstract name. Like systemd's socket, it is writable by all users, because a server may drop its
 //! privileges before it notifies. The relay checks the sender of each message instead.
+//!
+//! The file is named `shoal-notify-*`, and is in the first of these directories that is writable and short enough for a socket's path:
+//!
+//! 1. the directory of the manager's socket
+//! 2. `/dev/shm`, which stays writable under `ProtectSystem=strict` and in a read-only container
+//! 3. `/tmp`
+//! 4. each entry of `$RUNTIME_DIRECTORY`, then `$TMPDIR`; a server that changes its user must still be able to enter the directory
 
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::geteuid;
