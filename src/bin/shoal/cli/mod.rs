@@ -80,7 +80,7 @@ pub(crate) enum Command {
     Services(services::Services),
     /// Print the addresses of a service, nearest first
     Resolve(resolve::Resolve),
-    /// Forward a local TCP port to a service, and move its connections when a host dies
+    /// Forward a local port to a service, and reset dead connections
     Proxy(proxy::ProxyFlags),
     /// List the nodes in the cluster
     Members(members::Members),
