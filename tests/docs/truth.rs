@@ -396,7 +396,11 @@ fn links_have_existing_targets() {
 fn rust_examples_are_compiled() {
     let pages = [
         ("clients/rust/README.md", "clients/rust/src/lib.rs", "#[doc = include_str!(\"../README.md\")]"),
-        ("docs/integrations/embedding.md", "src/lib.rs", "#[doc = include_str!(\"../docs/integrations/embedding.md\")]"),
+        (
+            "docs/integrations/embedding.md",
+            "src/lib.rs",
+            "#[doc = include_str!(\"../docs/integrations/embedding.md\")]",
+        ),
     ];
     for (_, code, include) in pages {
         assert!(read(code).contains(include), "{code}");

@@ -5,8 +5,7 @@ use super::{ConsulSettings, ShoalFile};
 use shoal::agent::config::cloud_providers;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-const HINT: &str =
-    "Check bind and advertise, which take an interface, a network or an address (docs/operations/addresses.md)";
+const HINT: &str = "Check bind and advertise, which take an interface, a network or an address (docs/operations/addresses.md)";
 
 /// Translates `bind_addr`, `serf_lan` and `advertise_addr`.
 pub(super) fn addresses(

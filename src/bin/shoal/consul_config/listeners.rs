@@ -18,8 +18,7 @@ const HTTP_REMEDY: &str = "To keep it, pass --trust NETWORK for each of their ne
     Consul has ACLs, give them tokens, and set http and http_allow_remote in another file (docs/operations/access.md#require-a-token)";
 const HTTPS_REMEDY: &str = "To keep it, change https, and set http_allow_remote with tokens or http_trusted_networks \
     (docs/operations/access.md)";
-const DNS_REMEDY: &str =
-    "Give them a resolver that forwards to Shoal (docs/integrations/containers.md#look-up-services-from-a-container)";
+const DNS_REMEDY: &str = "Give them a resolver that forwards to Shoal (docs/integrations/containers.md#look-up-services-from-a-container)";
 
 /// One of Consul's listeners whose port is not turned off.
 #[derive(Debug)]

@@ -18,7 +18,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             Some(file) => {
                 format!("check {file}, restart the resolver, and confirm that /etc/resolv.conf names it")
             }
-            None => "forward the domain from the host's resolver, as docs/integrations/dns.md describes".to_owned(),
+            None => "forward the domain from the host's resolver, as docs/integrations/dns.md describes"
+                .to_owned(),
         };
         report.add(
             DoctorFinding::new(FindingName::ResolverNotForwarding, severity, own_name)

@@ -61,7 +61,10 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
         "kv lock session txn",
         "Shoal has no key-value store, locks or sessions; an agent can pass such requests on to Consul (docs/consul/migrating.md#forward-keys-sessions-and-acls)",
     ),
-    ("snapshot backup restore", "the cluster needs no backup; docs/operations/backup.md says how to back up a host"),
+    (
+        "snapshot backup restore",
+        "the cluster needs no backup; docs/operations/backup.md says how to back up a host",
+    ),
     (
         "operator raft leader",
         "Shoal has no servers and no leader; `shoal members` lists the nodes, and `shoal doctor` checks them",
