@@ -171,3 +171,9 @@ fn every_help_fits_a_terminal_and_every_command_has_a_task() {
     let (_, others) = help.split_once("Other commands").expect("has the heading");
     assert_eq!(subcommands(&format!("Other commands{others}")), ["completions", "man"]);
 }
+
+#[test]
+fn help_opens_with_the_commands_of_the_first_hour() {
+    let help = output_of(&["--help"]);
+    assert_eq!(subcommands(&help)[..5], ["agent", "run", "proxy", "resolve", "doctor"]);
+}

@@ -14,16 +14,25 @@ const COLUMNS_MIN: usize = 40;
 
 /// Each task with its commands and examples.
 const TASKS: &[(&str, &[&str], &[&str])] = &[
-    ("Try Shoal", &["demo", "sandbox", "simulate"], &["shoal demo"]),
     (
-        "Run an agent",
-        &["agent", "config", "reload", "stop", "join", "leave", "force-leave"],
-        &["shoal agent --bind private --key-file keys --join 10.0.0.1"],
+        "Start here",
+        &["agent", "run", "proxy", "resolve", "doctor"],
+        &[
+            "shoal agent",
+            "shoal run web --port 8080 -- ./serve",
+            "shoal proxy web --listen 9000",
+            "shoal resolve web",
+        ],
+    ),
+    ("Try a cluster on one machine", &["sandbox", "demo", "simulate"], &["shoal demo"]),
+    (
+        "Manage an agent",
+        &["config", "reload", "stop", "join", "leave", "force-leave"],
+        &["shoal config check /etc/shoal"],
     ),
     (
         "Register services",
         &[
-            "run",
             "register",
             "deregister",
             "heartbeat",
@@ -34,18 +43,14 @@ const TASKS: &[(&str, &[&str], &[&str])] = &[
             "pods",
             "consul",
         ],
-        &["shoal register web 8080 --check-tcp 127.0.0.1:8080", "shoal run web --port 8080 -- ./serve"],
+        &["shoal register web 8080 --check-tcp 127.0.0.1:8080"],
     ),
-    (
-        "Find services",
-        &["resolve", "proxy", "services", "watch", "render", "xds"],
-        &["shoal resolve web", "shoal proxy cache --listen 16379"],
-    ),
+    ("Follow services", &["services", "watch", "render", "xds"], &["shoal services web"]),
     (
         "Inspect the cluster",
         &[
-            "status", "doctor", "history", "callers", "top", "members", "checks", "link", "rtt", "monitor",
-            "metrics", "info",
+            "status", "history", "callers", "top", "members", "checks", "link", "rtt", "monitor", "metrics",
+            "info",
         ],
         &["shoal checks --status critical", "shoal history web --since 2h"],
     ),
@@ -53,18 +58,18 @@ const TASKS: &[(&str, &[&str], &[&str])] = &[
 ];
 /// What `shoal -h` lists.
 const EVERYDAY: [&str; 12] = [
-    "demo",
     "agent",
     "run",
-    "register",
-    "deregister",
+    "proxy",
     "resolve",
+    "doctor",
     "services",
     "members",
     "status",
-    "doctor",
     "history",
+    "register",
     "maintenance",
+    "demo",
 ];
 const OTHER_TASKS: &str = "Other commands";
 
