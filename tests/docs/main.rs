@@ -13,6 +13,7 @@ mod pages;
 mod protocol_numbers;
 mod record;
 mod session;
+mod size;
 mod truth;
 
 use pages::Page;
