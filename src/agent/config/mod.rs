@@ -3,6 +3,13 @@
 //! This module merges flags, environment variables and files into one set of values and checks them. An error
 //! names the source, the key, the value and what was expected. No sockets are opened and no files are created
 //! here.
+//!
+//! Ignoring `http_token_file`, `http_require_token` or `https_client_ca_file` would open the API, so these mistakes are errors:
+//!
+//! - One of them follows `[tag]`, where it would become a tag.
+//! - One of them, `access` or `tokens` is in a JSON or HCL file, which may contain only definitions.
+//! - A variable differs from one of them only in its underscores or by one typing error, such as `SHOAL_HTTP_TOKENFILE`.
+//! - A variable names a part of `[access]` or `[tokens]`, such as `SHOAL_ACCESS_READ`.
 
 mod access;
 pub mod cloud_providers;

@@ -75,6 +75,27 @@ use tokio::time::Instant;
 /// handled: the node never waits for its callers. Reads come from memory. When the last clone is dropped, the
 /// node ends without a word, as in a crash, and other members notice after some seconds. Use
 /// [`leave`](Self::leave) to tell them.
+///
+/// # Limits
+///
+/// | kind | limits | lifetime |
+/// |---|---|---|
+/// | [tags](Self::set_tag) | 64 tags | until changed |
+/// | [values](Self::put) | 16 KiB each; 50,000 per node, counting its services and checks | until deleted, or until the node stops or fails |
+/// | [messages](Self::broadcast) | 512 bytes, including the name; 4,096 a minute across the cluster | not stored |
+/// | [services](Self::register) | the same as for agents | until deregistered, or until the node stops; restored after a restart with [`Builder::data_dir`] |
+///
+/// The gossip queue and each subscriber's buffer hold 256 messages, so spread larger bursts over time. A lost message is
+/// undetectable until its sender's next one arrives. A member can receive a message up to 30 s late, even after it was marked as
+/// failed. If a late message could do harm, put a timestamp or version in the payload.
+///
+/// # Failures
+///
+/// A completely isolated node takes up to 30 s to mark its peers as failed. Unlike an agent, an embedded node does not damp
+/// flapping: it shows a member as alive as soon as that member recovers.
+///
+/// If a live node already uses this node's name, [`Builder::start`] fails with `NameTaken`. If another node takes the name while
+/// this node is paused or partitioned, [`ended`](Self::ended) returns `NameTaken`, and writes fail.
 #[derive(Clone)]
 pub struct Node {
     inner: Arc<NodeInner>,

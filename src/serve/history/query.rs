@@ -2,6 +2,9 @@
 //!
 //! Both go from the newest segment to the oldest, with one in memory at a time. They never skip a segment by its time,
 //! because a host that boots with its clock in 1970 writes segments that are out of order.
+//!
+//! If a time occurred twice because the clock was set back, `--at` uses the later occurrence. If the clock jumped past the requested
+//! time, `--at` fails.
 
 use super::event::{GapReason, HistoryEvent};
 use super::format::{NameMask, RawRecord, RecordKind, SegmentHead, ends_mid_block, records};

@@ -16,6 +16,8 @@
 //! The wait lasts up to 8 s, and requests that still wait when the agent exits fail with SERVFAIL or status 503. Failover to a linked
 //! cluster waits and fails in the same way, because the local cluster may have instances. Clusters that are linked through this host
 //! keep their last known state meanwhile.
+//!
+//! A lookup in a linked cluster also waits until the agent knows which clusters are linked.
 
 use super::{FoundInstance, LookupRequest, View, fold};
 use crate::model::{CatalogState, NodeKey};

@@ -14,6 +14,9 @@
 //! ```
 //!
 //! `board` is a pure model, and so is `truth`, which tells the board what the agents should believe.
+//!
+//! The shoppers begin on `n1`, and move to the next host if their agent is killed or hangs. An agent that is stopped from the command
+//! line counts as a killed host.
 
 mod agents;
 mod args;

@@ -10,6 +10,9 @@
 //! 3. Prefer the oldest Service, and rank the pod's independent registration last.
 //!
 //! A Service gets the bare name if its first port forwards to the winning pod port.
+//!
+//! Each node follows its own plan. So lookups may return a node port shortly before kube-proxy opens it, and nodes may apply a changed
+//! selector a few milliseconds apart. Each node adds new instances before it removes old ones.
 
 use super::annotations::{add_valid, settings};
 use super::inventory::{Inventory, default_name};
