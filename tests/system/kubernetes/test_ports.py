@@ -1,4 +1,4 @@
-"""The first step of docs/integrations/kubernetes.md, with the real scheduler and a pod that has the ports of MetalLB's speaker."""
+"""The first step of docs/integrations/kubernetes.md, with the real scheduler and a pod on MetalLB's ports."""
 
 import shutil
 import socket

@@ -1,4 +1,4 @@
-"""The Postgres pair of docs/integrations/primary.md under a steady stream of writes, with Shoal or with Consul as the directory."""
+"""The Postgres pair of docs/integrations/primary.md under steady writes, with Shoal or Consul as the directory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Follows the recipes of docs/integrations/primary.md for `shoal proxy` and PgBouncer, and looks where the rows were written.
+"""Follows docs/integrations/primary.md for `shoal proxy` and PgBouncer, and looks where the rows were written.
 
 `-s` prints the rows for docs/internals/results.md. Each test leaves db-1 as the primary, and db-2 as its standby.
 """

@@ -1,4 +1,4 @@
-"""Follows docs/integrations/primary.md word for word with real Postgres, and counts the writes that reach an old primary.
+"""Follows docs/integrations/primary.md word for word with real Postgres, and counts the writes to an old primary.
 
 `-s` prints the rows for docs/internals/results.md.
 """

@@ -1,4 +1,4 @@
-"""The recipes of docs/integrations/deploying.md for systemd and supervisord, on a host that runs the packaged agent's unit."""
+"""The recipes of docs/integrations/deploying.md for systemd and supervisord, on a host with the packaged agent."""
 
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""What may differ between the client agent and Shoal. Each rule is in docs/consul/migrating.md or docs/consul/compatibility.md."""
+"""What may differ between the client agent and Shoal. The pages in docs/consul state each rule."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The section "Containers" of docs/consul/nomad.md: a migration from real Consul, with tasks under Nomad's Docker driver."""
+"""The section "Containers" of docs/consul/nomad.md: a migration from real Consul, with Nomad's Docker driver."""

@@ -66,7 +66,7 @@ def inspect(module: Any, agent: Any) -> dict[str, Any]:
     if status["key"] is None:
         if status["members"] > 1:
             module.fail_json(
-                msg="the cluster is not encrypted: turn encryption on first, as docs/operations/transitions.md describes"
+                msg="the cluster is not encrypted: turn encryption on first (docs/operations/transitions.md)"
             )
         return found
     if agent.run("status", "--ready", check=False)[0] != 0:

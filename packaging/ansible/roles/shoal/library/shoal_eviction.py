@@ -1,5 +1,5 @@
 #!/usr/bin/python
-"""Takes one step towards locking out the member `node`, as "A key has leaked" in docs/operations/transitions.md describes.
+"""Takes one step towards locking out the member `node` (docs/operations/transitions.md#a-key-has-leaked).
 
 inspected  Changes nothing, and needs no key. Returns the `address` of `node`, and whether this host `is_evicted`.
 planned    Changes nothing. Returns whether the agent `has_key`, and the `deadline` of an earlier run with this `key`.
