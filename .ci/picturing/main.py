@@ -61,7 +61,7 @@ def save_shop(shoal: Path, browser: Any, work: Path, directory: Path) -> None:
 def save_report(shoal: Path, browser: Any, work: Path, file: Path) -> None:
     """Saves the top of a simulation report."""
     subprocess.run(
-        [shoal, "simulate", "simulations/failover.toml", "--out", work, "-q"], check=True, capture_output=True
+        [shoal, "simulate", "simulations/outages/failover.toml", "--out", work, "-q"], check=True, capture_output=True
     )
     page = browser.page((work / "failover/report.html").as_uri(), width=1180, height=590)
     page.wait("document.querySelector('svg')", "a chart")

@@ -7,7 +7,7 @@ import math
 import subprocess
 from pathlib import Path
 
-SIMULATION = ["simulations/power_loss.toml", "--set", "on_agent_failure=verify", "--set", "service=web"]
+SIMULATION = ["simulations/outages/power_loss.toml", "--set", "on_agent_failure=verify", "--set", "service=web"]
 WIDTH, HEIGHT, MARGIN = 760, 170, 24
 RED, AMBER, GREY, INK = "#c9372c", "#e2b203", "#8590a2", "#1f2328"
 

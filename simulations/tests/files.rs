@@ -3,18 +3,21 @@
 
 use shoal_simulator::Mode;
 use shoal_simulator::file::{Point, ScenarioFile, parse};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+/// The folders of `simulations` that hold scenarios, starting with its top level.
+const FOLDERS: [&str; 4] = ["", "experiments/", "outages/", "targets/"];
 
 /// Largest number of seeds that depth 100 runs for a file.
 const SEEDS_MAX: u64 = 3;
 
 /// The slowest files, each with the text before its number of hosts, the least number, and the number in the file.
 const SCALED_HOSTS: [(&str, &str, u64, u64); 5] = [
-    ("s06_lifeguard_interval.toml", "count = ", 48, 128),
-    ("s07_cpu_starvation.toml", "count = ", 50, 100),
-    ("s08_bootstrap.toml", "n = [", 49, 119),
-    ("s10_flip_flop.toml", "n = [", 50, 100),
-    ("upgrade_in_steps.toml", "count = ", 60, 120),
+    ("experiments/lifeguard_interval.toml", "count = ", 48, 128),
+    ("experiments/cpu_starvation.toml", "count = ", 50, 100),
+    ("experiments/bootstrap.toml", "n = [", 49, 119),
+    ("experiments/flip_flop.toml", "n = [", 50, 100),
+    ("outages/upgrade_in_steps.toml", "count = ", 60, 120),
 ];
 
 fn with_scaled_hosts(name: &str, text: String) -> String {
@@ -28,29 +31,33 @@ fn with_scaled_hosts(name: &str, text: String) -> String {
     format!("{before}\n{key}{hosts}{after}")
 }
 
-/// `edit` gets the name and the text of each file.
-fn files(edit: fn(&str, String) -> String) -> Vec<ScenarioFile> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let entries = std::fs::read_dir(dir).expect("the directory of the scenarios");
-    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("it can be listed").path()).collect();
-    paths.retain(|path| path.extension().is_some_and(|e| e == "toml"));
-    paths.sort();
-    let read = |path: &PathBuf| {
-        let text = std::fs::read_to_string(path).expect("a scenario file can be read");
-        let name = path.file_name().expect("it has a name").to_string_lossy();
-        parse(&format!("simulations/{name}"), &edit(&name, text)).unwrap_or_else(|error| panic!("{error}"))
-    };
-    paths.iter().map(read).collect()
+/// Each scenario with its path below `simulations`. `edit` gets that path and the text of the file.
+fn files(edit: fn(&str, String) -> String) -> Vec<(String, ScenarioFile)> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let mut files = Vec::new();
+    for folder in FOLDERS {
+        for entry in std::fs::read_dir(root.join(folder)).expect("the folder is there") {
+            let name = entry.expect("it can be listed").file_name();
+            let path = format!("{folder}{}", name.display());
+            if path.ends_with(".toml") {
+                let text = std::fs::read_to_string(root.join(&path)).expect("a scenario file can be read");
+                let file = parse(&format!("simulations/{path}"), &edit(&path, text));
+                files.push((path, file.unwrap_or_else(|error| panic!("{error}"))));
+            }
+        }
+    }
+    files.sort_by(|(left, _), (right, _)| left.cmp(right));
+    files
 }
 
 #[test]
 fn every_file_is_valid_and_has_a_description() {
     let files = files(|_, text| text);
     assert!(files.len() >= 13, "the twelve experiments and the swarm are there");
-    for file in files {
-        assert!(!file.about.is_empty(), "{} says what it is about", file.name);
-        if file.name.starts_with('s') && file.name != "swarm" {
-            assert!(!file.reproduces.is_empty() && !file.known.is_empty(), "{}: whose figures?", file.name);
+    for (path, file) in files {
+        assert!(!file.about.is_empty(), "{path} says what it is about");
+        if path.starts_with("experiments/") {
+            assert!(!file.reproduces.is_empty() && !file.known.is_empty(), "{path}: whose figures?");
         }
         for point in file.grid.points().iter().chain(&file.grid.sample()) {
             file.scenario(point, Mode::Shoal, 1).unwrap_or_else(|error| panic!("{error}"));
@@ -60,14 +67,11 @@ fn every_file_is_valid_and_has_a_description() {
 
 #[test]
 fn sample_of_every_file_meets_its_expectations() {
-    for file in files(with_scaled_hosts) {
+    for (path, file) in files(with_scaled_hosts) {
         for (point, mode) in shoal_testkit::sample(runs(&file).unwrap_or_else(|error| panic!("{error}"))) {
             for seed in 1..=file.sample_seeds.min(shoal_testkit::scaled(SEEDS_MAX)) {
-                let mut line = format!(
-                    "shoal simulate simulations/{}.toml --seed {{seed}} --mode {}",
-                    file.name,
-                    mode.word()
-                );
+                let mut line =
+                    format!("shoal simulate simulations/{path} --seed {{seed}} --mode {}", mode.word());
                 for (name, value) in point.words() {
                     line.push_str(&format!(" --set {name}={value}"));
                 }

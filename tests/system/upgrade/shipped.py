@@ -158,9 +158,10 @@ def configurations(release: Release, program: Path) -> Results:
 def scenarios(release: Release, program: Path) -> Results:
     """Runs one seed of the sample of each scenario file, and of each complete example in the simulator's manual."""
     examples = [example for example in release.excerpts("simulations/*.md", FENCED) if is_scenario(example[1])]
+    files = [(name, path) for name, path in release.files("simulations/**/*.toml") if path.name != "Cargo.toml"]
     results = {}
     reports = []
-    for name, path in [*release.files("simulations/*.toml"), *examples]:
+    for name, path in [*files, *examples]:
         options = ["--sample", "--seeds", "1", "--jobs", "1", "--format", "json", "--quiet"]
         sample = tomllib.loads(path.read_text()).get("grid_sample", {})
         if math.prod(map(len, sample.values())) > POINTS_MAX:

@@ -45,9 +45,9 @@ use workers::WorkerEvent;
     With --out, each completed run is saved, so repeating an interrupted command resumes it.\n\n\
     Examples:\n  shoal simulate --example > first.toml\n  shoal simulate --from-cluster > mine.toml\n  \
     shoal simulate mine.toml --what zone-cut,upgrade=5%\n  \
-    shoal simulate simulations/s09_mass_crash.toml --sample\n  \
+    shoal simulate simulations/experiments/mass_crash.toml --sample\n  \
     shoal simulate simulations/swarm.toml --seeds 10000\n  \
-    shoal simulate simulations/s05_lifeguard_threshold.toml --out reports"
+    shoal simulate simulations/experiments/lifeguard_threshold.toml --out reports"
 )]
 pub(crate) struct Simulate {
     /// Scenario files
