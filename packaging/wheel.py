@@ -37,7 +37,7 @@ def pack(directory: Path, version: str, architecture: str, program: Path) -> Pat
     """Write the wheel. The same program always gives the same file."""
     package, tag = f"shoal_directory_bin-{version}", f"py3-none-{platform(program, architecture)}"
     info, script = f"{package}.dist-info", f"{package}.data/scripts/shoal"
-    licences = sorted(ROOT.glob("LICENSE*"))
+    licences = [*sorted(ROOT.glob("LICENSE*")), ROOT / "packaging/LICENSE-THIRD-PARTY"]
     metadata = [
         "Metadata-Version: 2.4",
         "Name: shoal-directory-bin",
