@@ -76,6 +76,20 @@ proptest! {
     }
 }
 
+#[test]
+fn state_file_follows_a_wall_clock_that_is_set_back() {
+    let mut state = LocalState::default();
+    let set_back = ClockReading { unix_ms: MOMENT.unix_ms - 1_000, ..MOMENT };
+    for moment in [MOMENT, set_back] {
+        // Registers the same instance both times, so only the clock differs.
+        change(&mut state, 0, 0);
+        let content = content(&state, 1);
+        let file = format::file_of(&saved_types::encode(&content, moment).expect("plain data"));
+        let expected = Saved::new(content.author, &state, content.address_book, moment);
+        assert_eq!(format::decode::<Saved>(&file).expect("is whole"), expected);
+    }
+}
+
 /// A journal with three records, and how many of them are complete at each length.
 fn sample_journal() -> (Vec<u8>, Vec<usize>) {
     let states: Vec<Content> = (0..4).map(|count| content(&state_of(count), 1)).collect();
