@@ -34,7 +34,7 @@ responses! {
         view: ViewSummary,
         settings: Value,
         effective: Value,
-        propagation: Value,
+        propagation: PropagationHistogram,
         local_health: Option<u64>,
         counters: BTreeMap<String, u64>,
         versions: AgentVersions,
@@ -45,6 +45,8 @@ responses! {
     LocalTotals { services: usize, checks: usize }
     ConvergenceSummary { root_digest: String, since_difference_s: Option<f64> }
     ViewSummary { index: u64, change: u64, age_s: Option<f64> }
+    PropagationHistogram { buckets: Vec<PropagationBucket>, count: u64, sum_s: f64 }
+    PropagationBucket { le_s: f64, count: u64 }
     AgentVersions { shoal: String, consul_api: String }
 
     /// What commands need from Consul's `/v1/agent/self`.

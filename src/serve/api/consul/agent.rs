@@ -10,12 +10,62 @@ use crate::serve::api::call::query::{check_datacenter, check_tenancy};
 use crate::serve::api::call::reply::{Failure, HandlerResult, done, json};
 use crate::serve::api::reads::filter::{self, Filter};
 use crate::serve::api::reads::shapes::MemberJson;
+use serde::Serialize;
 use serde_json::{Value, json as object};
+use std::collections::BTreeMap;
 
 /// Build date of [`CONSUL_VERSION`]. Clients expect a date here.
 const BUILD_DATE: &str = "2025-08-13T00:00:00Z";
 /// The port that clients expect in the leader's address.
 const SERVER_PORT: u16 = 8300;
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct SelfJson<'a> {
+    config: SelfConfigJson<'a>,
+    debug_config: Value,
+    coord: Option<Coord>,
+    member: Option<MemberJson>,
+    stats: Value,
+    meta: Option<&'a BTreeMap<String, String>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct SelfConfigJson<'a> {
+    datacenter: &'a str,
+    primary_datacenter: &'a str,
+    node_name: &'a str,
+    #[serde(rename = "NodeID")]
+    node_id: String,
+    revision: &'static str,
+    server: bool,
+    version: &'static str,
+    build_date: &'static str,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct VersionJson {
+    #[serde(rename = "SHA")]
+    sha: &'static str,
+    build_date: &'static str,
+    human_version: String,
+    #[serde(rename = "FIPS")]
+    fips: &'static str,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct HostJson<'a> {
+    memory: (),
+    #[serde(rename = "CPU")]
+    cpu: (),
+    host: BTreeMap<&'static str, &'a str>,
+    disk: (),
+    collection_time: u64,
+    errors: (),
+}
 
 pub(crate) fn own(call: &Call) -> HandlerResult {
     let view = call.app.view.load();
@@ -27,21 +77,21 @@ pub(crate) fn own(call: &Call) -> HandlerResult {
     let local = view.local();
     let ttl_checks =
         local.listed_checks().filter(|c| matches!(c.definition.kind, CheckKind::Ttl { .. })).count();
-    let answer = object!({
-        "Config": {
-            "Datacenter": info.datacenter,
-            "PrimaryDatacenter": info.datacenter,
-            "NodeName": info.node.as_str(),
-            "NodeID": info.node_id.to_string(),
-            "Revision": "shoal",
-            "Server": false,
-            "Version": CONSUL_VERSION,
-            "BuildDate": BUILD_DATE,
+    let answer = SelfJson {
+        config: SelfConfigJson {
+            datacenter: &info.datacenter,
+            primary_datacenter: &info.datacenter,
+            node_name: info.node.as_str(),
+            node_id: info.node_id.to_string(),
+            revision: "shoal",
+            server: false,
+            version: CONSUL_VERSION,
+            build_date: BUILD_DATE,
         },
-        "DebugConfig": debug,
-        "Coord": member.and_then(|member| member.member.coordinate.as_ref()).map(Coord::from),
-        "Member": member.map(|member| MemberJson::new(&view, member)),
-        "Stats": {
+        debug_config: debug,
+        coord: member.and_then(|member| member.member.coordinate.as_ref()).map(Coord::from),
+        member: member.map(|member| MemberJson::new(&view, member)),
+        stats: object!({
             "agent": {
                 "check_monitors": "0",
                 "check_ttls": ttl_checks.to_string(),
@@ -58,10 +108,11 @@ pub(crate) fn own(call: &Call) -> HandlerResult {
                 "version": info.agent_version,
                 "started_unix_ms": info.started_unix_ms.to_string(),
             },
-        },
-        "Meta": member.map(|member| &member.record.tags),
-    });
-    json(&answer, call.pretty())
+        }),
+        meta: member.map(|member| &member.record.tags),
+    };
+    // A `Value` sorts the keys.
+    json(&object!(answer), call.pretty())
 }
 
 pub(crate) fn members(call: &Call) -> HandlerResult {
@@ -79,8 +130,8 @@ pub(crate) fn members(call: &Call) -> HandlerResult {
 
 pub(crate) fn version(call: &Call) -> HandlerResult {
     let human = format!("{CONSUL_VERSION} (Shoal {})", call.app.info.agent_version);
-    let answer = object!({ "SHA": "", "BuildDate": BUILD_DATE, "HumanVersion": human, "FIPS": "" });
-    json(&answer, call.pretty())
+    let answer = VersionJson { sha: "", build_date: BUILD_DATE, human_version: human, fips: "" };
+    json(&object!(answer), call.pretty())
 }
 
 /// Information about the host, as far as the agent has it without asking the system. Consul calls this answer
@@ -88,19 +139,19 @@ pub(crate) fn version(call: &Call) -> HandlerResult {
 pub(crate) fn host(call: &Call) -> HandlerResult {
     check_tenancy(&call.query, &call.headers)?;
     let now_ns = crate::serve::api::wall_clock().as_nanosecond();
-    let answer = object!({
-        "Memory": null,
-        "CPU": null,
-        "Host": {
-            "hostname": call.app.info.node.as_str(),
-            "os": std::env::consts::OS,
-            "kernelArch": std::env::consts::ARCH,
-        },
-        "Disk": null,
-        "CollectionTime": u64::try_from(now_ns).unwrap_or(0),
-        "Errors": null,
-    });
-    json(&answer, call.pretty())
+    let answer = HostJson {
+        memory: (),
+        cpu: (),
+        host: BTreeMap::from([
+            ("hostname", call.app.info.node.as_str()),
+            ("os", std::env::consts::OS),
+            ("kernelArch", std::env::consts::ARCH),
+        ]),
+        disk: (),
+        collection_time: u64::try_from(now_ns).unwrap_or(0),
+        errors: (),
+    };
+    json(&object!(answer), call.pretty())
 }
 
 pub(crate) async fn join(call: Call) -> HandlerResult {

@@ -11,8 +11,8 @@ use crate::view::{Check, MemberCounts, MemberView, Node, View};
 use serde_json::{Value, json as object};
 use shoal_types::Usability;
 use shoal_types::api::{
-    AgentVersions, CatalogTotals, ConvergenceSummary, LocalTotals, MemberReport, MemberTotals, StatusReport,
-    Trouble, ViewSummary,
+    AgentVersions, CatalogTotals, ConvergenceSummary, LocalTotals, MemberReport, MemberTotals,
+    PropagationBucket, PropagationHistogram, StatusReport, Trouble, ViewSummary,
 };
 use std::sync::Arc;
 
@@ -28,8 +28,8 @@ pub(crate) fn status(call: &Call) -> HandlerResult {
     let seconds = |ms: Option<u64>| ms.map(|ms| ms as f64 / 1_000.0);
     let own = view.own_member();
     let ages = &status.propagation;
-    let buckets = ages.buckets.iter().map(|(us, n)| object!({ "le_s": *us as f64 / 1e6, "count": n }));
-    let buckets: Vec<Value> = buckets.collect();
+    let buckets =
+        ages.buckets.iter().map(|(us, count)| PropagationBucket { le_s: *us as f64 / 1e6, count: *count });
     let counters = status.counters();
     let MemberCounts { alive, suspect, failed, left } = view.member_counts();
     let may_presume = status.since_heard_ms.is_some() || view.saved_age_ms() < Some(SWITCHOVER_MIN_MS);
@@ -75,7 +75,11 @@ pub(crate) fn status(call: &Call) -> HandlerResult {
         view: ViewSummary { index: view.index(), change: view.log().last(), age_s: seconds(view.age_ms()) },
         settings: info.settings.clone(),
         effective: object!(status.effective),
-        propagation: object!({ "buckets": buckets, "count": ages.count, "sum_s": ages.sum_us as f64 / 1e6 }),
+        propagation: PropagationHistogram {
+            buckets: buckets.collect(),
+            count: ages.count,
+            sum_s: ages.sum_us as f64 / 1e6,
+        },
         local_health: Some(counters.get("shoal_local_health").copied().unwrap_or(0)),
         counters,
         versions: AgentVersions { shoal: info.agent_version.clone(), consul_api: CONSUL_VERSION.to_owned() },

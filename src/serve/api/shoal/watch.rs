@@ -319,6 +319,12 @@ impl Watcher {
     }
 }
 
+#[derive(serde::Serialize)]
+struct LatestChanges {
+    index: u64,
+    changes: Vec<ChangeEvent<Value>>,
+}
+
 /// The newest changes, oldest first. They show a new client what happened before it connected.
 pub(crate) fn newest_changes(call: &Call) -> HandlerResult {
     let limit =
@@ -329,9 +335,8 @@ pub(crate) fn newest_changes(call: &Call) -> HandlerResult {
             })?,
         };
     let view = call.app.view.load();
-    let changes: Vec<Value> =
-        view.log().newest(limit).map(|change| json_of(&change_object(&view, change, false))).collect();
-    let answer = object!({ "index": view.log().last(), "changes": changes });
+    let changes = view.log().newest(limit).map(|change| change_object(&view, change, false)).collect();
+    let answer = json_of(&LatestChanges { index: view.log().last(), changes });
     json(&answer, call.pretty())
 }
 
