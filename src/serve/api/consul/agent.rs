@@ -9,7 +9,7 @@ use crate::serve::api::call::exchange::refused;
 use crate::serve::api::call::query::{check_datacenter, check_tenancy};
 use crate::serve::api::call::reply::{Failure, HandlerResult, done, json};
 use crate::serve::api::reads::filter::{self, Filter};
-use crate::serve::api::reads::shapes::MemberJson;
+use crate::serve::api::reads::member_shape::MemberJson;
 use serde::Serialize;
 use serde_json::{Value, json as object};
 use std::collections::BTreeMap;

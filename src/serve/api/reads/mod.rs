@@ -5,6 +5,7 @@ pub(super) mod catalog;
 pub(super) mod clusters;
 pub(super) mod filter;
 pub(super) mod lookups;
+pub(super) mod member_shape;
 pub(super) mod pieces;
 pub(super) mod rendered;
 pub(super) mod shapes;

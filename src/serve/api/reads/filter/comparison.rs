@@ -7,8 +7,9 @@ use crate::model::{
     CheckId, CheckRecord, CheckStatus, Generation, MemberStatus, NodeId, NodeName, NodeRecord, PackedCheck,
     ServiceRecord, TaggedAddress, Version, Weights,
 };
+use crate::serve::api::reads::member_shape::MemberJson;
 use crate::serve::api::reads::shapes::{
-    AgentService, HealthCheck, MemberJson, NodeJson, NodeService, ServiceEntry, ServiceNode,
+    AgentService, HealthCheck, NodeJson, NodeService, ServiceEntry, ServiceNode,
 };
 use crate::serve::api::testing::{World, key, service_record};
 use crate::view::View;
