@@ -9,21 +9,23 @@ use std::collections::BTreeMap;
 pub struct ClusterLink {
     /// The name of the other cluster.
     pub cluster: String,
-    /// Whether datagrams of the cluster arrive.
+    /// Whether a datagram from the linked cluster arrived in the last five seconds.
     pub is_heard: bool,
-    /// When the last one arrived, in milliseconds since 1970. `None` while the cluster is heard, or if it never was.
+    /// When the last datagram arrived, in milliseconds since 1970. `None` while the cluster is heard, or if it never
+    /// was.
     pub silent_since_unix_ms: Option<u64>,
-    /// The cluster has been silent for so long that nothing in it counts as passing any more.
+    /// Whether the linked cluster has been silent for longer than `stale_after`. A stale cluster has no passing
+    /// instances.
     pub is_stale: bool,
-    /// Time for a datagram to the cluster and back, in milliseconds.
+    /// The round-trip time from the nearest local gateway host, in milliseconds.
     pub rtt_ms: Option<f64>,
-    /// Number of its live members.
+    /// The number of the linked cluster's live members.
     pub members: u32,
-    /// Number of its services.
+    /// The number of the linked cluster's exported services.
     pub services: u32,
-    /// The hosts there that exchange datagrams with this cluster.
+    /// The linked cluster's gateway hosts.
     pub speakers: Vec<ClusterSpeaker>,
-    /// The nodes of this cluster that exchange datagrams with it.
+    /// The names of this cluster's gateway hosts.
     pub through: Vec<String>,
     /// The traffic of this host, if the link is configured here.
     pub here: Option<LinkCounts>,
@@ -33,9 +35,9 @@ pub struct ClusterLink {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterSpeaker {
-    /// The name of its node.
+    /// The host's node name.
     pub node: String,
-    /// Its `ip:port`.
+    /// The host's `ip:port`.
     pub address: String,
 }
 
@@ -45,20 +47,20 @@ pub struct ClusterSpeaker {
 pub struct LinkCounts {
     /// The other cluster.
     pub cluster: String,
-    /// Whether this host exchanges datagrams with it. Only a few hosts of each cluster do.
+    /// Whether this host exchanges datagrams with the other cluster. Only a few hosts of each cluster do.
     pub speaks: bool,
     /// Datagrams sent.
     pub datagrams_sent: u64,
-    /// Their bytes.
+    /// Bytes of the datagrams sent.
     pub bytes_sent: u64,
     /// Datagrams received.
     pub datagrams_received: u64,
-    /// Their bytes.
+    /// Bytes of the datagrams received.
     pub bytes_received: u64,
     /// Datagrams that were dropped, by reason.
     pub dropped: BTreeMap<String, u64>,
-    /// Entries of the other cluster that were malformed or too many.
+    /// Entries of the other cluster that were unauthorised, malformed or in excess.
     pub refused: u64,
-    /// Addresses of the other cluster that do not answer.
+    /// Join addresses of the other cluster that do not respond.
     pub unanswered: Vec<String>,
 }

@@ -32,27 +32,29 @@ pub struct Examination {
     pub others: usize,
     /// Milliseconds since the last datagram from another agent; `None` if there was none.
     pub since_heard_ms: Option<u64>,
-    /// The agent's process.
+    /// The agent's process, with its open files and pauses.
     pub process: ProcessFacts,
-    /// The gossip socket.
+    /// The gossip socket's buffers, and the datagrams that they dropped.
     pub socket: SocketFacts,
-    /// The data directory; `None` if the agent keeps its state in memory.
+    /// The data directory's disk; `None` if the agent keeps its state in memory.
     pub disk: Option<DiskFacts>,
-    /// The tested network paths to other members.
+    /// For each tested member, the results of sending small and large datagrams in both directions.
     pub links: Vec<LinkFacts>,
-    /// Senders whose datagrams this agent does not accept. Their source addresses can be forged.
+    /// Senders of dropped datagrams, with the reason. Their source addresses can be forged.
     pub strangers: Vec<StrangerFacts>,
-    /// Nodes with records that this agent does not show.
+    /// Nodes with records that this agent hides, with the reason.
     pub records: Vec<RecordFacts>,
-    /// Join addresses that do not answer.
+    /// Failing join addresses, with any responses.
     pub joins: Vec<JoinFacts>,
-    /// Addresses that this agent uses but this host does not have.
+    /// Configured addresses that this host does not have.
     pub lost_addresses: Vec<LostAddress>,
-    /// The cluster to which this host belonged before its agent started, if it was another one.
+    /// The previous cluster, if the host changed clusters at its last start.
     pub moved_from: Option<String>,
-    /// Which datagrams the agent accepts during a change of name or key, and until when, in words.
+    /// The former name or keys that the agent accepts during a change of name or key, and until when, in words.
     pub accepts_former: Option<String>,
-    /// Loss, refused sends, join programs and registrars.
+    /// `samples` (test datagrams sent and answered, per member), `refused_sends`, `join_programs` (latest runs),
+    /// `late_timers_percent` (the basis of the finding `cpu_shortage`) and `registrars` (hosts where `shoal pods` or
+    /// `shoal containers` is failing).
     pub network: NetworkFacts,
 }
 

@@ -2,7 +2,7 @@
 
 use super::Invalid;
 use super::duration::{self, Nanos};
-use super::json::{DecodeError, Field, Json, Object, Path};
+use super::json::{DecodeError, Json, Object, Path, request_fields};
 use super::target::RawTarget;
 use super::{decode_failed, parse};
 use crate::model::{
@@ -23,46 +23,89 @@ const NANOS_MIN: Nanos = 1_000_000;
 /// Minimum time between the moment when a check turns critical and the removal of its instance.
 const DEREGISTER_AFTER_MIN: Duration = Duration::from_secs(60);
 
-/// Fields of a check, within a service or by itself.
-pub(super) const CHECK: &[Field] = &[
-    &["CheckID", "check_id"],
-    &["ID"],
-    &["Name"],
-    &["Notes"],
-    &["Status"],
-    &["ServiceID", "service_id"],
-    &["Token"],
-    &["TTL"],
-    &["HTTP"],
-    &["Method"],
-    &["Header"],
-    &["Body"],
-    &["DisableRedirects", "disable_redirects"],
-    &["TCP"],
-    &["TCPUseTLS", "tcp_use_tls"],
-    &["UDP"],
-    &["GRPC"],
-    &["GRPCUseTLS", "grpc_use_tls"],
-    &["H2PING"],
-    &["H2PingUseTLS", "h2ping_use_tls"],
-    &["ScriptArgs", "Args", "script_args"],
-    &["DockerContainerID", "docker_container_id"],
-    &["Shell"],
-    &["OSService", "os_service"],
-    &["AliasNode", "alias_node"],
-    &["AliasService", "alias_service"],
-    &["Interval"],
-    &["Timeout"],
-    &["TLSServerName", "tls_server_name"],
-    &["TLSSkipVerify", "tls_skip_verify"],
-    &["SuccessBeforePassing", "success_before_passing"],
-    &["FailuresBeforeWarning", "failures_before_warning"],
-    &["FailuresBeforeCritical", "failures_before_critical"],
-    &["DeregisterCriticalServiceAfter", "deregister_critical_service_after"],
-    &["OutputMaxSize", "output_max_size"],
-];
+request_fields! {
+    /// The registration of a check, within an instance or by itself. Keys ignore case, and null means that a key is not
+    /// set.
+    pub(super) const CHECK {
+        /// The check's ID. The default is derived from the name, or from the instance's ID within an instance.
+        CheckID | check_id: Option<String>,
+        /// Another name for `CheckID`.
+        ID: Option<String>,
+        /// The check's name. Required unless the check is within an instance.
+        Name: Option<String>,
+        /// Notes for people.
+        Notes: Option<String>,
+        /// The initial status; `critical` by default.
+        Status: Option<String>,
+        /// The instance that the check belongs to. Omit it for a node check.
+        ServiceID | service_id: Option<String>,
+        Token,
+        /// The maximum time between heartbeats.
+        TTL: Option<String>,
+        /// The URL of an HTTP check.
+        HTTP: Option<String>,
+        /// The method of the HTTP request; `GET` by default.
+        Method: Option<String>,
+        /// The headers of the HTTP request.
+        Header: Option<BTreeMap<String, Vec<String>>>,
+        /// The body of the HTTP request.
+        Body: Option<String>,
+        /// Stops an HTTP check from following redirects.
+        DisableRedirects | disable_redirects: Option<bool>,
+        /// The `HOST:PORT` of a TCP check.
+        TCP: Option<String>,
+        /// Adds a TLS handshake to a TCP check.
+        TCPUseTLS | tcp_use_tls: Option<bool>,
+        /// The `HOST:PORT` of a UDP check.
+        UDP: Option<String>,
+        /// The `HOST:PORT[/SERVICE]` of a gRPC check.
+        GRPC: Option<String>,
+        /// Runs a gRPC check over TLS.
+        GRPCUseTLS | grpc_use_tls: Option<bool>,
+        /// The `HOST:PORT` of an HTTP/2 ping check.
+        H2PING: Option<String>,
+        /// Sends the HTTP/2 ping over TLS; true by default.
+        H2PingUseTLS | h2ping_use_tls: Option<bool>,
+        /// The command of a script check. Requires `--enable-script-checks`.
+        ScriptArgs | Args | script_args: Option<Vec<String>>,
+        DockerContainerID | docker_container_id,
+        Shell,
+        OSService | os_service,
+        /// The node whose checks determine the status.
+        AliasNode | alias_node: Option<String>,
+        /// The instance whose checks determine the status.
+        AliasService | alias_service: Option<String>,
+        /// The time between runs; at least 1 s.
+        Interval: Option<String>,
+        /// The time limit of a run; 10 s by default, or 30 s for script checks.
+        Timeout: Option<String>,
+        /// The server name for the TLS handshake.
+        TLSServerName | tls_server_name: Option<String>,
+        /// Accepts any certificate.
+        TLSSkipVerify | tls_skip_verify: Option<bool>,
+        /// The consecutive successes required for `passing`.
+        SuccessBeforePassing | success_before_passing: Option<u32>,
+        /// The consecutive failures required for `warning`.
+        FailuresBeforeWarning | failures_before_warning: Option<u32>,
+        /// The consecutive failures required for `critical`.
+        FailuresBeforeCritical | failures_before_critical: Option<u32>,
+        /// Deregisters the instance once the check has been critical for this long; at least a minute.
+        DeregisterCriticalServiceAfter | deregister_critical_service_after: Option<String>,
+        /// The number of bytes of output to keep; at most 4,096.
+        OutputMaxSize | output_max_size: Option<usize>,
+    }
+}
 
-const UPDATE: &[Field] = &[&["Status"], &["Output"], &["CheckID"]];
+request_fields! {
+    /// A heartbeat for a TTL check.
+    const UPDATE {
+        /// The check's new status.
+        Status: CheckStatus,
+        /// The check's new output.
+        Output: Option<String>,
+        CheckID,
+    }
+}
 
 /// Kinds of checks that this version does not run, by the field that requests them.
 const OTHER_KINDS: &[(&str, &str)] = &[("DockerContainerID", "Docker"), ("OSService", "OSService")];

@@ -312,6 +312,20 @@ impl<'de> Visitor<'de> for JsonVisitor<'_> {
 /// A field that an object may have: its name, followed by other spellings.
 pub(crate) type Field = &'static [&'static str];
 
+/// Defines the table of a request body's fields. Each row lists the spellings of one [`Field`].
+///
+/// The comments and types are only for the API reference, which `tests/docs/api_schemas` generates. The reference shows
+/// the last spelling that starts with a capital letter. It omits a row without a type, which is a field that is accepted
+/// only because Consul's clients send it.
+macro_rules! request_fields {
+    ($(#[doc = $about:literal])* $visibility:vis const $table:ident {
+        $($(#[doc = $description:literal])* $($spelling:ident)|+ $(: $type:ty)?,)*
+    }) => {
+        $visibility const $table: &[$crate::node::definition::json::Field] = &[$(&[$(stringify!($spelling)),+]),*];
+    };
+}
+pub(crate) use request_fields;
+
 /// The position of an object.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Path {

@@ -2,7 +2,7 @@
 
 use super::Invalid;
 use super::check::{RawCheck, check_address};
-use super::json::{DecodeError, Field, Json, Object, Path};
+use super::json::{DecodeError, Field, Json, Object, Path, request_fields};
 use super::options::{check_options, is_port_check};
 use super::{decode_failed, parse};
 use crate::model::{
@@ -25,31 +25,57 @@ const PORTS_MAX: usize = 64;
 /// Maximum number of checks in one registration.
 const CHECKS_MAX: usize = 1_000;
 
-pub(super) const SERVICE: &[Field] = &[
-    &["Name"],
-    &["ID"],
-    &["Tags"],
-    &["Address"],
-    &["TaggedAddresses", "tagged_addresses"],
-    &["Meta"],
-    &["Port"],
-    &["Ports"],
-    &["SocketPath", "socket_path"],
-    &["Check"],
-    &["Checks"],
-    &["Weights"],
-    &["EnableTagOverride", "enable_tag_override"],
-    &["OnAgentFailure", "on_agent_failure"],
-    &["PortCheck", "port_check"],
-    &["Priority"],
-    &["AllInstances", "all_instances"],
-    &["SingleWriter", "single_writer"],
-    &["Token"],
-    &["Kind"],
-    &["Proxy"],
-    &["Connect"],
-    &["Locality"],
-];
+request_fields! {
+    /// The registration of an instance. Keys ignore case, and null means that a key is not set.
+    pub(super) const SERVICE {
+        /// The service's name.
+        Name: String,
+        /// The instance's ID; `Name` by default.
+        ID: Option<String>,
+        /// The instance's tags.
+        Tags: Option<Vec<String>>,
+        /// The instance's address; the node's address by default.
+        Address: Option<String>,
+        /// Additional addresses, by tag.
+        TaggedAddresses | tagged_addresses: Option<TaggedAddressesJson>,
+        /// The instance's metadata.
+        Meta: Option<BTreeMap<String, String>>,
+        /// The instance's port.
+        Port: Option<u16>,
+        /// Up to 64 named ports, in place of `Port`.
+        Ports: Option<Vec<NamedPortJson>>,
+        /// The path of the instance's Unix socket.
+        SocketPath | socket_path: Option<String>,
+        /// A single check.
+        Check: Option<CHECK>,
+        /// Multiple checks.
+        Checks: Option<Vec<CHECK>>,
+        /// The weights for client-side load balancing.
+        Weights: Option<WeightsJson>,
+        /// Stored, but has no effect.
+        EnableTagOverride | enable_tag_override: Option<bool>,
+        /// [What happens](reference/port-checks.md) to the instance if the host's agent fails; `verify` by default.
+        OnAgentFailure | on_agent_failure: Option<OnAgentFailure>,
+        /// What a [port check](reference/port-checks.md) waits for while the agent is down; `response` by default.
+        ///
+        /// Schema: `"response" | "handshake"`
+        PortCheck | port_check: Option<String>,
+        /// Above 0 for a [standby](reference/preference.md).
+        Priority: Option<u16>,
+        /// Lookups return every instance of the service, whatever its zone and priority.
+        AllInstances | all_instances: Option<bool>,
+        /// Lookups return an instance only while it is the
+        /// [only one that passes](reference/preference.md#a-single-writer).
+        SingleWriter | single_writer: Option<bool>,
+        Token,
+        Kind,
+        Proxy,
+        Connect,
+        /// The instance's region and zone.
+        Locality: Option<RegionAndZone>,
+    }
+}
+
 const ADDRESS: &[Field] = &[&["Address"], &["Port"]];
 const NAMED_PORT: &[Field] = &[&["Name"], &["Port"], &["Default"]];
 const LOCALITY: &[Field] = &[&["Region"], &["Zone"]];

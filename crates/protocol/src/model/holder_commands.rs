@@ -61,17 +61,22 @@ impl HolderClaim {
     }
 }
 
-/// What the agent has decided about a holder. The holder returns it with each heartbeat.
+/// What the agent has decided about a holder. Send the receipt back unchanged with each claim. If the agent loses its
+/// state, receipts tell it which holders are newer and which were dismissed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct HolderReceipt {
-    /// The instance.
+    /// The instance's ID.
     #[serde(rename = "ID")]
     pub id: InstanceId,
-    /// Its service.
+    /// The service's name.
     pub name: ServiceName,
+    /// Greater for newer holders.
+    ///
     /// See [`Holder::order`](super::Holder::order).
     pub order: u64,
+    /// Whether the holder is attached to an existing instance.
+    ///
     /// See [`HolderTraits::is_attached`](super::HolderTraits::is_attached).
     pub attached: bool,
     /// Why the holder was dismissed, if it was.

@@ -3,18 +3,30 @@
 use crate::Examination;
 use serde::{Deserialize, Serialize};
 
-/// `/v1/shoal/doctor`.
+/// An agent's diagnostics, from which `shoal doctor` derives its findings.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DoctorResponse {
     #[serde(flatten)]
     pub examination: Examination,
+    /// Why peers would reject the agent's certificates, prefixed with the setting's name.
     pub certificate_defects: Vec<String>,
+    /// Each Consul server's `url`, `problem` (null if it is usable) and `refuses_token` (whether it rejects
+    /// `consul_token_file`).
     pub consul_servers: Vec<ServerDiagnosis>,
+    /// How the next start would differ: `failure` and `unchecked` (string or null), the string lists `faults`,
+    /// `needs_reload`, `needs_restart` and `untested`, and also `plan` and `leaves_cluster`. Only administrators see
+    /// the text of errors.
+    ///
+    /// Schema: `Option<Value>`
     pub restart: RestartForecast,
+    /// The requests that the agent has refused. Empty without the `callers` or `administer` permission.
     pub refusals: Vec<RefusalEntry>,
+    /// Whether the access rules limit both administration and all registrations to certain callers.
     pub restricts_changes: bool,
+    /// The warnings about changes that still hold.
     pub warnings: Vec<String>,
-    /// The services that this host has looked up lately, the latest first. Only for a caller who may list callers.
+    /// Up to 32 services that this host has looked up within an hour, the latest first. Empty without the `callers` or
+    /// `administer` permission.
     #[serde(default)]
     pub looked_up: Vec<String>,
 }
@@ -80,26 +92,36 @@ pub enum RefusalKind {
 /// What equal refusals have in common.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusalSource {
+    /// `denied` is by access control, `limited` is status 429, and `failed` is a registration that got a 5xx status.
     pub kind: RefusalKind,
+    /// On the socket, the user and program. Over TCP, the address, named token and `User-Agent`.
     pub caller: String,
+    /// The request's method.
     pub method: String,
-    /// The path in the table of routes. An id may be a secret.
+    /// The path without its ID, `other` for an unknown path, or `xDS`.
+    ///
+    /// The ID is omitted because it may be a secret.
     pub endpoint: String,
-    /// Empty if the request names none.
+    /// The service's name, or the instance's ID if the name is unknown. Empty if the request names neither.
     pub service: String,
+    /// The status of the latest response.
     pub status: u16,
 }
 
+/// Equal requests that the agent has refused or does not support.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RefusalEntry {
     #[serde(flatten)]
     pub source: RefusalSource,
-    /// The reason for the latest one.
+    /// The reason in the latest response.
     pub reason: String,
+    /// The number of requests.
     pub count: u64,
+    /// The time of the first request.
     pub first_unix_ms: u64,
+    /// The time of the latest request.
     pub last_unix_ms: u64,
-    /// Whether this is a registration, and a later one of the same service has succeeded.
+    /// Whether the request was a registration, and the service has registered since.
     pub registered_since: bool,
 }
 

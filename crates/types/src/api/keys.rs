@@ -7,22 +7,22 @@ use std::time::Duration;
 /// Hosts that have not changed are cut off this long before the deadline, because clocks differ.
 pub const MIGRATION_CUT_OFF_MS: u64 = 30_000;
 
-/// A key of the cluster, identified by its id. The API never returns the key itself.
+/// A key of the cluster, identified by its ID. The API never returns the key itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Key {
-    /// Eight hex digits.
+    /// The key's ID: eight hex digits.
     pub id: String,
-    /// Whether the answering agent encrypts with it.
+    /// Whether this agent encrypts with the key.
     pub primary: bool,
-    /// Number of live members that have it.
+    /// The number of live members that have the key.
     pub have: usize,
-    /// Number of live members that encrypt with it.
+    /// The number of live members that encrypt with the key.
     #[serde(rename = "use")]
     pub used: usize,
-    /// Number of all live members.
+    /// The number of live members. The agent omits it, because it is the same for all keys.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub alive: usize,
-    /// Names of some live members that do not have it.
+    /// The names of up to 20 live members that lack the key.
     #[serde(default)]
     pub missing: Vec<String>,
 }
@@ -31,23 +31,27 @@ const fn is_zero(count: &usize) -> bool {
     *count == 0
 }
 
-/// The response of `shoal/keyring`.
+/// The agent's keys, and which members have them.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeyCensus {
+    /// Whether gossip is encrypted.
     pub sealed: bool,
+    /// The number of live members.
     pub alive: usize,
-    /// The counts cover only live members.
+    /// This agent's keys. The counts cover only live members.
     pub keys: Vec<Key>,
+    /// The failed members.
     pub failed: Vec<FailedKeyHolder>,
-    /// The agent has not reached its cluster since its start.
+    /// True until the agent has reached its cluster.
     pub may_miss_members: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FailedKeyHolder {
+    /// The member's name.
     pub node: String,
-    /// The IDs, with the primary key first.
+    /// The IDs of the member's last known keys, primary key first.
     pub keys: Vec<String>,
 }
 
@@ -70,36 +74,51 @@ impl KeyCensus {
     }
 }
 
-/// The agent's report on its keys.
+/// The progress of a change of key or cluster name.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct KeyReport {
+    /// The current or last change, if there is one.
     pub migration: Option<MigrationProgress>,
+    /// Mismatches between the agent's keys and its configuration.
     pub warnings: Vec<ReportedWarning>,
 }
 
 /// Something that is wrong with the agent's keys.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ReportedWarning {
+    /// The name of the [finding](doctor.md#keys).
     pub name: String,
+    /// What the agent has observed.
     pub seen: String,
+    /// What to do about it.
     pub remedy: String,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct MigrationProgress {
+    /// The cluster's new name, if the name changes.
     pub cluster: Option<String>,
+    /// Whether the keys change.
     pub changes_keys: bool,
+    /// The ID of the new key, if there is one.
     pub key: Option<String>,
+    /// The deadline of the change.
     pub until_unix_ms: u64,
+    /// Whether the deadline has not passed yet.
     pub is_open: bool,
+    /// The members that have not left.
     pub members: Vec<MigratingMember>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct MigratingMember {
+    /// The member's name.
     pub node: String,
+    /// The member's status.
     pub status: String,
+    /// Whether the member has the new name and keys.
     pub has_changed: bool,
+    /// The member's own deadline, if it has one.
     pub until_unix_ms: Option<u64>,
 }
 

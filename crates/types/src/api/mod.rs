@@ -1,8 +1,11 @@
-//! Shoal's own JSON, as the API writes it and the commands and the client read it. `docs/api.md` describes the fields.
+//! Shoal's own JSON, as the API writes it and the commands and the client read it.
+//!
+//! The first paragraph of a field's comment is its description in `openapi.json` and in the manual, so write it for users.
+//! `tests/docs/api_schemas/mod.rs` explains the conventions.
 //!
 //! A field that the previous release lacks has a default, because a package upgrade replaces the command before the agent restarts.
 
-#![allow(missing_docs, reason = "docs/api.md describes the fields")]
+#![allow(missing_docs, reason = "the generator of the API reference requires the comments that users see")]
 
 macro_rules! responses {
     ($($(#[$meta:meta])* $name:ident $(<$param:ident = $default:ty>)? {

@@ -10,23 +10,34 @@ use std::fmt;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Routing {
+    /// Whether lookups on this host return the instance.
     pub returned: bool,
-    /// Why it is not returned. For an instance that its checks exclude, this is only their status.
+    /// `None` if the instance is returned. Otherwise its `status` if that is `critical` or `maintenance`, or else the
+    /// `cause`.
     pub left_out: Option<InstanceCause>,
-    /// The `cause` of an instance that is not returned, as a sentence.
+    /// The `cause` as a sentence, if the instance is not returned.
     pub why: Option<String>,
+    /// Whether lookups may return the instance.
+    ///
     /// `None` from an agent before 0.8.0.
+    ///
+    /// Schema: `Usability`
     pub verdict: Option<Usability>,
-    /// The one reason why it is not returned, or else what is wrong with it.
+    /// The [one reason](reference/service-health.md#verdicts) why the instance is not returned, or else what is wrong
+    /// with it.
     pub cause: Option<InstanceCause>,
-    /// The `cause` in a few words, followed by any problem that it hides.
+    /// The `cause` in a few words for people, followed by any problem that the cause hides, as in
+    /// `on standby with a warning`.
     pub label: Option<String>,
     /// Whether the instance needs attention.
     pub problem: bool,
+    /// The instance's region.
     pub region: Option<String>,
+    /// The instance's zone.
     pub zone: Option<String>,
+    /// Above 0 for a standby.
     pub priority: u16,
-    /// What the last port check found. The history does not record it.
+    /// What the last [port check](reference/port-checks.md) found. Absent if there was none, and in the history.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port_check: Option<PortFinding>,
 }
@@ -45,45 +56,57 @@ pub enum PortFinding {
     Unknown,
 }
 
-/// An instance in `/v1/shoal/routing`.
+/// An instance, and whether lookups on this host return it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RoutingRow {
+    /// The name of the instance's node.
     pub node: String,
+    /// The instance's ID.
     pub id: String,
+    /// The service's name.
     pub service: String,
+    /// The instance's address.
     pub address: String,
+    /// The instance's port.
     pub port: u16,
+    /// The instance's tags.
     pub tags: Vec<String>,
+    /// The instance's weight at its current health.
     pub weight: u16,
+    /// The instance's health.
     pub status: Health,
-    /// Why it is not passing, or why it is in use without its agent.
+    /// Why the instance is not passing, or why it is in use although its agent is down.
     pub reason: Option<String>,
-    /// The history does not record it.
+    /// True if no member could verify the instance. Otherwise absent, as it always is in the history.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub last_resort: bool,
     #[serde(flatten)]
     pub routing: Routing,
 }
 
-/// The response of `/v1/shoal/history/instances`.
+/// The instances of a service at a time in the past.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PastInstances {
+    /// The requested time.
     pub at_unix_ms: u64,
-    /// `None` if the history does not cover that time.
+    /// The instances; `None` if the history does not cover that time.
     pub instances: Option<Vec<RoutingRow>>,
-    /// Absent if the service did not exist, or if a version before 0.4.0 has recorded that time.
+    /// The [health](reference/service-health.md) of the service. Absent if the service did not exist, or its health was
+    /// not recorded.
+    ///
+    /// Versions before 0.4.0 did not record it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<ServiceHealth>,
-    /// Absent unless the service had that option.
+    /// True if the service had that option, and otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub single_writer: bool,
-    /// Why it does not: `too-old`, `gap`, `damaged` or `too-large`.
+    /// Why the history does not cover that time: `too-old`, `gap`, `damaged` or `too-large`.
     pub not_covered: Option<String>,
-    /// For `too-old`.
+    /// For `too-old`: how far back the history goes.
     pub begins_unix_ms: Option<u64>,
-    /// The gap at that time. An agent that was only cut off still has instances.
+    /// The gap or clock jump that spans the requested time. An agent that was only cut off still has instances.
     pub gap: Option<HistoryEntry>,
 }
 
@@ -91,24 +114,43 @@ pub struct PastInstances {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HistoryEntry {
+    /// The time of the event in RFC 3339 format, in UTC.
     pub at: String,
+    /// The same time as a number.
     pub at_unix_ms: u64,
+    /// The [event's name](reference/history.md#events).
     pub event: String,
+    /// What the event is about, for people. The wording may change.
     pub subject: String,
+    /// What happened, for people. The wording may change.
     pub text: String,
+    /// The node's name.
     pub node: Option<String>,
+    /// The service's name.
     pub service: Option<String>,
+    /// The instance's ID.
     pub id: Option<String>,
+    /// The check's ID.
     pub check: Option<String>,
+    /// The new status.
     pub status: Option<String>,
+    /// The old status.
     pub previous: Option<String>,
+    /// The address of the member or instance.
     pub address: Option<String>,
+    /// For a [gap](reference/history.md#gaps) or an exclusion, a keyword for the cause. For a flapping check, its
+    /// reported status. `maintenance` or `starting` if planned work explains the event.
     pub reason: Option<String>,
+    /// The check's output, the reason for maintenance, the open ports of a failed member, or
+    /// [what changed](reference/history.md#differences).
     pub detail: Option<String>,
+    /// Who made the change, if it was made on this host.
     pub by: Option<String>,
+    /// Whether the event may have happened before `at`.
     pub late: bool,
+    /// The end of a gap or of folded events, or the new time after `clock-stepped`.
     pub until_unix_ms: Option<u64>,
-    /// The number of events that it stands for.
+    /// The number of events in this entry.
     pub count: usize,
 }
 

@@ -74,27 +74,29 @@ impl fmt::Display for ServiceHealth {
 pub struct HealthReport {
     /// The name of the service.
     pub service: String,
-    /// Its health.
+    /// The service's health.
     pub health: ServiceHealth,
-    /// When this agent found it in that state, in milliseconds since 1970.
+    /// When this agent first saw that health, in milliseconds since 1970.
     pub since_unix_ms: u64,
-    /// Why it is in that state.
+    /// An explanation for people.
     pub reason: String,
-    /// The number of its instances, without those on hosts that are gone.
+    /// The number of instances, except those on hosts that are gone.
     pub instances: u32,
-    /// How many of them lookups can choose from.
+    /// How many instances lookups can choose from.
     pub usable: u32,
-    /// How many instances a lookup without conditions returns to callers on the agent's host.
+    /// How many instances a lookup without tags or filters returns on this host.
     #[serde(default)]
     pub returned: u32,
-    /// Whether it has the option `single_writer`.
+    /// Whether the service has the option `single_writer`.
     pub single_writer: bool,
-    /// Whether all instances are in maintenance, so that an outage is intended.
+    /// Whether all instances are in maintenance, so that the outage is [planned](alerts.md#shoalserviceinmaintenance).
     pub drained: bool,
-    /// The instance that lookups of a single writer returned last, if this agent has seen one since it started.
+    /// For a single writer, the instance that this agent returned last. Absent if the agent has seen none since it
+    /// started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_writer: Option<WriterReport>,
-    /// The crashed instances that are not replaced, the oldest first.
+    /// The [crashes](reference/service-health.md#crashes) that are not replaced, oldest first. Absent if there are
+    /// none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub crashes: Vec<CrashReport>,
 }
@@ -126,11 +128,13 @@ impl fmt::Display for CrashCause {
 /// A crashed instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CrashReport {
-    /// The name of its node.
+    /// The name of the instance's node.
     pub node: String,
-    /// Its ID.
+    /// The instance's ID.
     pub id: String,
-    /// A [`CrashCause`] in words.
+    /// How the process failed, in words.
+    ///
+    /// See [`CrashCause`].
     pub cause: String,
     /// When this agent noticed, in milliseconds since 1970.
     pub since_unix_ms: u64,
@@ -139,13 +143,13 @@ pub struct CrashReport {
 /// The instance of a single writer, and where it listens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriterReport {
-    /// Its ID.
+    /// The instance's ID.
     pub id: String,
-    /// The name of its node.
+    /// The name of the instance's node.
     pub node: String,
     /// The address that callers got.
     pub address: String,
-    /// Its port.
+    /// The instance's port.
     pub port: u16,
 }
 

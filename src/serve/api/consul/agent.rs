@@ -19,51 +19,80 @@ const BUILD_DATE: &str = "2025-08-13T00:00:00Z";
 /// The port that clients expect in the leader's address.
 const SERVER_PORT: u16 = 8300;
 
+/// The agent's description of itself, in Consul's format.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct SelfJson<'a> {
+    /// The agent's identity and version.
     config: SelfConfigJson<'a>,
+    /// The settings that `shoal config check` prints, plus keys for Consul's tools, such as `DNSPort`.
     debug_config: Value,
+    /// This node's network coordinate.
     coord: Option<Coord>,
+    /// This node as a member.
     member: Option<MemberJson>,
+    /// Counts and versions, grouped by topic.
+    ///
+    /// Schema: `BTreeMap<String, BTreeMap<String, String>>`
     stats: Value,
+    /// This node's tags.
     meta: Option<&'a BTreeMap<String, String>>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct SelfConfigJson<'a> {
+    /// The cluster's name.
     datacenter: &'a str,
+    /// The same as `Datacenter`.
     primary_datacenter: &'a str,
+    /// This node's name.
     node_name: &'a str,
+    /// This node's UUID.
     #[serde(rename = "NodeID")]
     node_id: String,
+    /// Always `shoal`.
     revision: &'static str,
+    /// Always false.
     server: bool,
+    /// The version of Consul whose API the agent matches.
     version: &'static str,
+    /// The build date of that Consul version.
     build_date: &'static str,
 }
 
+/// The agent's version, in Consul's format.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct VersionJson {
+    /// Always empty.
     #[serde(rename = "SHA")]
     sha: &'static str,
+    /// The build date of the Consul version whose API the agent matches.
     build_date: &'static str,
+    /// That Consul version, followed by Shoal's version.
     human_version: String,
+    /// Always empty.
     #[serde(rename = "FIPS")]
     fips: &'static str,
 }
 
+/// The agent's host, in Consul's format.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct HostJson<'a> {
+    /// Not collected.
     memory: (),
+    /// Not collected.
     #[serde(rename = "CPU")]
     cpu: (),
+    /// The node's name (`hostname`), the operating system (`os`) and the architecture (`kernelArch`).
     host: BTreeMap<&'static str, &'a str>,
+    /// Not collected.
     disk: (),
+    /// The time of the request, in nanoseconds since 1970.
     collection_time: u64,
+    /// Not collected.
     errors: (),
 }
 

@@ -74,10 +74,13 @@ pub(crate) async fn service(call: &Call) -> HandlerResult {
     read.share_service(call, &request, format).await
 }
 
+/// A node with its instances.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct NodeServices<'a, S: Serialize> {
+    /// The node; null if it is unknown.
     node: Option<NodeJson<'a>>,
+    /// The node's instances. In a map, the keys are their IDs.
     services: Option<S>,
 }
 

@@ -7,7 +7,7 @@
 use crate::model::{
     CheckDefinition, CheckId, InstanceId, LocalCommand, LocalError, NodeName, ServiceDefinition,
 };
-use crate::node::definition::json::{Field, Json, Object, Path};
+use crate::node::definition::json::{Field, Json, Object, Path, request_fields};
 use crate::node::definition::{check_registration, service_registration};
 use crate::node::request::{Request, RequestError};
 use crate::serve::api::access;
@@ -18,30 +18,47 @@ use crate::serve::api::call::reply::{Failure, HandlerResult, json};
 use http::StatusCode;
 use serde_json::{Map, Value};
 
-const REGISTER: &[Field] = &[
-    &["Datacenter"],
-    &["ID"],
-    &["Node"],
-    &["Address"],
-    &["TaggedAddresses"],
-    &["NodeMeta"],
-    &["Service"],
-    &["Check"],
-    &["Checks"],
-    &["SkipNodeUpdate"],
-    &["Locality"],
-    &["PeerName"],
-    &["WriteRequest"],
-];
-const DEREGISTER: &[Field] = &[
-    &["Datacenter"],
-    &["Node"],
-    &["Address"],
-    &["ServiceID"],
-    &["CheckID"],
-    &["PeerName"],
-    &["WriteRequest"],
-];
+request_fields! {
+    /// A registration for the local node, in the format of Consul's catalog.
+    const REGISTER {
+        Datacenter,
+        ID,
+        /// The name of the agent's own node.
+        Node: String,
+        /// Shoal ignores the value, but the field is required unless `SkipNodeUpdate` is true.
+        Address: Option<String>,
+        TaggedAddresses,
+        NodeMeta,
+        /// An instance to register. Its `Service` field has the service's name.
+        Service: Option<Value>,
+        /// A single check.
+        Check: Option<Value>,
+        /// Multiple checks.
+        Checks: Option<Vec<Value>>,
+        /// Makes `Address` optional.
+        SkipNodeUpdate: Option<bool>,
+        Locality,
+        PeerName,
+        WriteRequest,
+    }
+}
+
+request_fields! {
+    /// The removal of an instance or a check from the local node, in the format of Consul's catalog.
+    const DEREGISTER {
+        Datacenter,
+        /// The name of the agent's own node.
+        Node: String,
+        Address,
+        /// The instance to remove.
+        ServiceID: Option<String>,
+        /// The check to remove, if `ServiceID` is not set.
+        CheckID: Option<String>,
+        PeerName,
+        WriteRequest,
+    }
+}
+
 const CHECK: &[Field] = &[
     &["Node"],
     &["CheckID"],

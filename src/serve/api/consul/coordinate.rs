@@ -13,13 +13,17 @@ use http::StatusCode;
 use serde::Serialize;
 use std::sync::Arc;
 
-/// A coordinate in Consul's format. Lengths are in seconds.
+/// A network coordinate in Consul's format. Lengths are in seconds.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Coord {
+    /// The node's position.
     vec: [f64; crate::model::COORDINATE_DIMENSIONS],
+    /// The estimated error of the coordinate.
     error: f64,
+    /// A correction that is added to the node's distances.
     adjustment: f64,
+    /// The latency of the node's own link, which is part of each of its distances.
     height: f64,
 }
 
@@ -29,20 +33,28 @@ impl From<&Coordinate> for Coord {
     }
 }
 
+/// A node with its network coordinate.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Located<'a> {
+    /// The node's name.
     node: &'a str,
+    /// Always empty.
     segment: &'static str,
+    /// The node's coordinate.
     coord: Coord,
 }
 
+/// The network coordinates of a cluster's nodes.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct DatacenterJson<'a> {
+    /// The cluster's name.
     datacenter: &'a str,
+    /// Always `wan`.
     #[serde(rename = "AreaID")]
     area_id: &'static str,
+    /// The nodes with their coordinates.
     coordinates: Vec<Located<'a>>,
 }
 

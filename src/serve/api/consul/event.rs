@@ -17,17 +17,26 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::Serialize;
 
+/// A user event.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct EventObject<'a> {
+    /// The event's ID.
     #[serde(rename = "ID")]
     id: String,
+    /// The event's name.
     name: &'a str,
+    /// The payload, in base64.
     payload: Option<String>,
+    /// The regular expression that selects recipients by node, or empty.
     node_filter: &'a str,
+    /// The regular expression that selects recipients by service, or empty.
     service_filter: &'a str,
+    /// The regular expression that selects recipients by tag, or empty.
     tag_filter: &'a str,
+    /// Always 1.
     version: u8,
+    /// Always 0.
     #[serde(rename = "LTime")]
     l_time: u64,
 }

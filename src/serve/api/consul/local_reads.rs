@@ -101,11 +101,17 @@ pub(crate) fn checks(call: &Call) -> HandlerResult {
     json(&list, call.pretty())
 }
 
+/// The health of a local instance.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct AggregatedHealth<'a> {
+    /// The worst status among the checks of the instance and its node.
+    ///
+    /// Schema: `Health`
     aggregated_status: &'static str,
+    /// The instance; null if it is unknown.
     service: Option<AgentService<'a>>,
+    /// The checks of the instance and its node; null if the instance is unknown.
     checks: Option<Vec<HealthCheck<'a>>>,
 }
 

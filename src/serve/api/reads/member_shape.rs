@@ -6,20 +6,31 @@ use crate::view;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// A member in Serf's format, which clients of `agent/members` decode.
+/// A member in Serf's format, which Consul's clients decode.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct MemberJson {
+    /// The node's name.
     name: String,
+    /// The gossip address, without the port.
     addr: String,
+    /// The gossip port.
     port: u16,
+    /// The node's tags, and the tags that Consul's clients expect, such as `dc` and `id`.
     tags: BTreeMap<String, String>,
+    /// 1 for alive or suspect, 3 for left and 4 for failed. An agent that is leaving reports 2 for itself.
     status: u8,
+    /// A constant for Consul's clients.
     protocol_min: u8,
+    /// A constant for Consul's clients.
     protocol_max: u8,
+    /// A constant for Consul's clients.
     protocol_cur: u8,
+    /// A constant for Consul's clients.
     delegate_min: u8,
+    /// A constant for Consul's clients.
     delegate_max: u8,
+    /// A constant for Consul's clients.
     delegate_cur: u8,
 }
 

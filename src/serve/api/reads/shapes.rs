@@ -28,10 +28,13 @@ pub(crate) struct Proxy {
 
 const PROXY: Proxy = Proxy { mode: "", mesh_gateway: Empty {}, expose: Empty {} };
 
+/// An instance's weights, for client-side load balancing. Both are 1 by default.
 #[derive(Serialize, Clone, Copy)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct WeightsJson {
+    /// The weight while the instance is passing; at least 1.
     passing: u16,
+    /// The weight while the instance has a warning.
     warning: u16,
 }
 
@@ -41,19 +44,25 @@ impl WeightsJson {
     }
 }
 
+/// An additional address of an instance.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct TaggedAddressJson<'a> {
+    /// An IP address, a host name or a URL.
     address: &'a str,
+    /// The port at that address.
     port: u16,
 }
 
-/// One of the named ports of a service.
+/// One of the named ports of an instance.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct NamedPortJson {
+    /// The port's name, which is unique within the instance.
     name: String,
+    /// The port number.
     port: u16,
+    /// True for the instance's main port.
     default: bool,
 }
 
@@ -62,11 +71,13 @@ fn named_ports(record: &ServiceText<'_>) -> Vec<NamedPortJson> {
     ports.map(|p| NamedPortJson { name: p.name, port: p.port, default: p.is_default }).collect()
 }
 
-/// `Locality` of an instance.
+/// Where an instance runs.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct RegionAndZone {
+    /// The name of the region.
     region: String,
+    /// The name of the zone.
     zone: String,
 }
 
@@ -76,6 +87,8 @@ fn locality(record: &ServiceText<'_>) -> Option<RegionAndZone> {
 }
 
 /// Addresses of an instance by tag.
+///
+/// Schema: `BTreeMap<String, TaggedAddressJson>`
 pub(crate) struct TaggedAddressesJson<'a> {
     hosts: Vec<(&'a str, (&'a str, Port))>,
     urls: BTreeMap<String, model::TaggedAddress>,
@@ -102,6 +115,8 @@ impl Serialize for TaggedAddressesJson<'_> {
 }
 
 /// Metadata of an instance, in the order of keys.
+///
+/// Schema: `BTreeMap<String, String>`
 pub(crate) struct Meta<'a>(Vec<(&'a str, &'a str)>);
 
 impl Serialize for Meta<'_> {
@@ -111,6 +126,8 @@ impl Serialize for Meta<'_> {
 }
 
 /// A node's address under the tags that Consul uses.
+///
+/// Schema: `BTreeMap<String, String>`
 pub(crate) struct NodeAddresses(IpAddr);
 
 impl Serialize for NodeAddresses {
@@ -124,6 +141,8 @@ impl Serialize for NodeAddresses {
 }
 
 /// The identifier of a node as text.
+///
+/// Schema: `String`
 pub(crate) struct IdText(NodeId);
 
 impl Serialize for IdText {
@@ -132,17 +151,26 @@ impl Serialize for IdText {
     }
 }
 
+/// A host in the catalog.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct NodeJson<'a> {
+    /// A UUID, generated when the data directory is created.
     #[serde(rename = "ID")]
     id: IdText,
+    /// The node's name.
     node: &'a str,
+    /// The gossip address, without the port.
     address: IpAddr,
+    /// The name of the node's cluster.
     datacenter: &'a str,
+    /// The same address under Consul's tags, such as `lan` and `wan`.
     tagged_addresses: NodeAddresses,
+    /// The node's tags.
     meta: &'a BTreeMap<String, String>,
+    /// The index at which the node was created.
     create_index: u64,
+    /// The index at which the node last changed.
     modify_index: u64,
 }
 
@@ -162,34 +190,55 @@ impl<'a> NodeJson<'a> {
     }
 }
 
-/// An instance in answers of catalog and health.
+/// An instance in the responses of the catalog and health endpoints.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct NodeService<'a> {
+    /// The instance's ID, which is unique on its node.
     #[serde(rename = "ID")]
     id: &'a str,
+    /// The service's name.
     service: &'a str,
+    /// The instance's tags.
     tags: Vec<&'a str>,
+    /// The instance's address. If it is empty, use the node's address.
     address: &'a str,
+    /// Additional addresses, by tag.
     #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
     tagged_addresses: TaggedAddressesJson<'a>,
+    /// The instance's metadata.
     meta: Meta<'a>,
+    /// The main port, or 0 if there is none.
     port: u16,
+    /// The named ports, if there are several.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     ports: Vec<NamedPortJson>,
+    /// The path of the instance's Unix socket.
     #[serde(skip_serializing_if = "str::is_empty")]
     socket_path: &'a str,
+    /// The weights for client-side load balancing.
     weights: WeightsJson,
+    /// Stored, but has no effect.
     enable_tag_override: bool,
+    /// The region and zone, if the registration sets them.
     #[serde(skip_serializing_if = "Option::is_none")]
     locality: Option<RegionAndZone>,
-    /// Only if it is not the default, so that other responses stay as Consul's are.
+    /// Present only if the instance was registered with `critical`.
+    ///
+    /// The default is omitted, so that other responses stay as Consul's are.
+    ///
+    /// Schema: `"critical"`
     #[serde(skip_serializing_if = "Option::is_none")]
     on_agent_failure: Option<&'static str>,
+    /// Holds no settings, because Shoal has no service mesh.
     proxy: Proxy,
+    /// Always empty.
     connect: Empty,
+    /// Always empty.
     peer_name: &'static str,
+    /// The index at which the instance was created.
     create_index: u64,
+    /// The index at which the instance last changed.
     modify_index: u64,
 }
 
@@ -222,29 +271,43 @@ impl<'a> NodeService<'a> {
     }
 }
 
-/// An instance of this host in answers of `agent/*`.
+/// An instance of this host in the responses of `/v1/agent/`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct AgentService<'a> {
+    /// The instance's ID, which is unique on its node.
     #[serde(rename = "ID")]
     id: &'a str,
+    /// The service's name.
     service: &'a str,
+    /// The instance's tags.
     tags: Vec<&'a str>,
+    /// The instance's metadata.
     meta: Meta<'a>,
+    /// The main port, or 0 if there is none.
     port: u16,
+    /// The named ports, if there are several.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     ports: Vec<NamedPortJson>,
+    /// The instance's address. If it is empty, use the node's address.
     address: &'a str,
+    /// The path of the instance's Unix socket.
     #[serde(skip_serializing_if = "str::is_empty")]
     socket_path: &'a str,
+    /// Additional addresses, by tag.
     #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
     tagged_addresses: TaggedAddressesJson<'a>,
+    /// The weights for client-side load balancing.
     weights: WeightsJson,
+    /// Stored, but has no effect.
     enable_tag_override: bool,
+    /// The region and zone, if the registration sets them.
     #[serde(skip_serializing_if = "Option::is_none")]
     locality: Option<RegionAndZone>,
+    /// The `hash` for a blocking query. Only `/v1/agent/service/{id}` returns it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) content_hash: Option<String>,
+    /// The cluster's name.
     datacenter: &'a str,
 }
 
@@ -270,36 +333,59 @@ impl<'a> AgentService<'a> {
     }
 }
 
-/// An instance with its node in one flat object, as in answers of `catalog/service`.
+/// An instance and its node in one flat object.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ServiceNode<'a> {
+    /// The node's UUID.
     #[serde(rename = "ID")]
     id: IdText,
+    /// The node's name.
     node: &'a str,
+    /// The node's gossip address, without the port.
     address: IpAddr,
+    /// The name of the node's cluster.
     datacenter: &'a str,
+    /// The node's address under Consul's tags, such as `lan` and `wan`.
     tagged_addresses: NodeAddresses,
+    /// The node's tags.
     node_meta: &'a BTreeMap<String, String>,
+    /// Always empty.
     service_kind: &'static str,
+    /// The instance's ID, which is unique on its node.
     #[serde(rename = "ServiceID")]
     service_id: &'a str,
+    /// The service's name.
     service_name: &'a str,
+    /// The instance's tags.
     service_tags: Vec<&'a str>,
+    /// The instance's address. If it is empty, use `Address`.
     service_address: &'a str,
+    /// The instance's additional addresses, by tag.
     #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
     service_tagged_addresses: TaggedAddressesJson<'a>,
+    /// The weights for client-side load balancing.
     service_weights: WeightsJson,
+    /// The instance's metadata.
     service_meta: Meta<'a>,
+    /// The main port, or 0 if there is none.
     service_port: u16,
+    /// The named ports, if there are several.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     service_ports: Vec<NamedPortJson>,
+    /// The path of the instance's Unix socket, or empty.
     service_socket_path: &'a str,
+    /// Stored, but has no effect.
     service_enable_tag_override: bool,
+    /// Holds no settings, because Shoal has no service mesh.
     service_proxy: Proxy,
+    /// Always empty.
     service_connect: Empty,
+    /// The region and zone, if the registration sets them.
     service_locality: Option<RegionAndZone>,
+    /// The index at which the instance was created.
     create_index: u64,
+    /// The index at which the instance last changed.
     modify_index: u64,
 }
 
@@ -336,26 +422,45 @@ impl<'a> ServiceNode<'a> {
     }
 }
 
+/// A health check of a node or an instance.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct HealthCheck<'a> {
+    /// The name of the check's node.
     node: &'a str,
+    /// The check's ID. `serfHealth` represents the liveness of the member itself.
     #[serde(rename = "CheckID")]
     check_id: &'a str,
+    /// The check's name.
     name: Cow<'a, str>,
+    /// The current status.
+    ///
+    /// Schema: `CheckStatus`
     status: &'static str,
+    /// The notes from the check's registration.
     notes: &'a str,
+    /// The latest output: up to 4,096 bytes on the host that runs the check, and 512 elsewhere.
     output: Cow<'a, str>,
+    /// The instance's ID; empty for a node check.
     #[serde(rename = "ServiceID")]
     service_id: &'a str,
+    /// The service's name; empty for a node check.
     service_name: &'a str,
+    /// The instance's tags.
     service_tags: Vec<&'a str>,
+    /// The kind of check, such as `ttl` or `http`.
     r#type: &'a str,
+    /// The time between runs.
     interval: &'a str,
+    /// The time limit of a run.
     timeout: &'a str,
+    /// Always 0.
     exposed_port: u16,
+    /// Always empty.
     definition: Empty,
+    /// The index at which the check was created.
     create_index: u64,
+    /// The index at which the check last changed.
     modify_index: u64,
 }
 
@@ -429,19 +534,36 @@ const STANDBY_OUTPUT: &str =
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ServiceEntry<'a> {
+    /// The instance's node.
     node: NodeJson<'a>,
+    /// The instance.
     service: NodeService<'a>,
+    /// The checks of the node and of the instance.
     checks: Vec<HealthCheck<'a>>,
+    /// Only with `ranked`: 0 for the best group.
     #[serde(skip_serializing_if = "Option::is_none")]
     rank: Option<usize>,
+    /// Only with `ranked`: why the rank is above 0. `overflow` refers to a
+    /// [zone with too few instances](reference/lookups.md#zones-with-too-few-instances), and `warning` needs
+    /// `prefer=passing`.
+    ///
+    /// Schema: `"standby" | "silent" | "flapping" | "unchecked" | "zone" | "overflow" | "warning"`
     #[serde(skip_serializing_if = "Option::is_none")]
     left_out: Option<InstanceCause>,
+    /// Only with `ranked`: the instance's [share of the traffic](reference/lookups.md#warnings-and-weights) within its
+    /// group.
     #[serde(skip_serializing_if = "Option::is_none")]
     weight: Option<u16>,
+    /// Only with `ranked`: whether lookups may return the instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     verdict: Option<Usability>,
+    /// Only with `ranked`: [what is wrong](reference/service-health.md#verdicts) with the instance, such as `hung` or
+    /// `maintenance`; absent if nothing is. It is `host_failed` for a host that is gone, and `critical` for any
+    /// instance that its own check excludes. Later versions may add causes.
     #[serde(skip_serializing_if = "Option::is_none")]
     cause: Option<InstanceCause>,
+    /// Only with `ranked`: true if the service has a [single writer](reference/preference.md#a-single-writer), and
+    /// otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     single_writer: bool,
 }

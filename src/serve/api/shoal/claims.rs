@@ -22,33 +22,54 @@ use serde::Deserialize;
 use shoal_types::api::{ClaimStanding, HeldId, ListedHolder};
 use tokio::sync::oneshot;
 
-/// The body of a claim; see [`HolderClaim`].
+/// A holder's claim on an instance.
+///
+/// It is parsed into a [`HolderClaim`].
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct ClaimBody {
+    /// The instance. The TTL check `service:ID` sets the holder's TTL. Without that check, the TTL comes from the
+    /// instance's definition, or defaults to 10 s.
+    ///
+    /// Schema: `SERVICE`
     service: serde_json::Value,
+    /// Lets the agent [choose the ID](reference/holders.md#which-instance-the-command-uses).
     #[serde(default, rename = "ChooseID")]
     choose_id: bool,
+    /// The ID is only a default, so the agent chooses one unless the name has a definition or is a single writer.
     #[serde(default, rename = "DefaultID")]
     default_id: bool,
+    /// The holder has opened only a UDP socket at the port.
     #[serde(default, rename = "UDP")]
     udp: bool,
+    /// Attaches to the existing instance without changing it. `Service` applies only if no instance exists.
     #[serde(default)]
     attach: bool,
+    /// `ready` by default. A holder cannot return to an earlier phase.
     phase: Option<HolderPhase>,
+    /// The heartbeat's status; `passing` by default.
+    ///
+    /// Schema: `Option<CheckStatus>`
     status: Option<String>,
+    /// The heartbeat's output.
     #[serde(default)]
     note: String,
+    /// The holder is known to own the listening socket.
     #[serde(default)]
     owns_port: bool,
+    /// Nothing listens on the port, so other holders of that port are ignored until their next heartbeat.
     #[serde(default)]
     port_closed: bool,
+    /// Another process had the port open before the holder started.
     #[serde(default)]
     port_foreign: bool,
+    /// The weights in `Service` override the definition's, even if they are 1.
     #[serde(default)]
     sets_weight: bool,
+    /// The holder's process ID, for `shoal wait --pid`.
     #[serde(default, rename = "PID")]
     pid: u32,
+    /// The receipt from the last response.
     receipt: Option<HolderReceipt>,
 }
 

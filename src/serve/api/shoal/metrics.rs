@@ -104,8 +104,13 @@ pub(crate) fn prometheus(app: &App) -> HandlerResult {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Gauge<'a> {
+    /// The metric's name.
     name: &'a str,
+    /// The current value.
+    ///
+    /// Schema: `f64`
     value: u64,
+    /// The labels of the series.
     labels: BTreeMap<&'a str, &'a str>,
 }
 
@@ -114,24 +119,55 @@ struct Gauge<'a> {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Counter<'a> {
+    /// The metric's name.
     name: &'a str,
+    /// The count since the agent started.
+    ///
+    /// Schema: `f64`
     count: u64,
+    /// The average count per second since the agent started.
     rate: f64,
+    /// The same as `Count`.
+    ///
+    /// Schema: `f64`
     sum: u64,
+    /// 1, or 0 if `Count` is 0.
+    ///
+    /// Schema: `f64`
     min: u64,
+    /// The same as `Min`.
+    ///
+    /// Schema: `f64`
     max: u64,
+    /// The same as `Min`.
+    ///
+    /// Schema: `f64`
     mean: u64,
+    /// Always 0.
+    ///
+    /// Schema: `f64`
     stddev: u64,
+    /// The labels of the series.
     labels: BTreeMap<&'a str, &'a str>,
 }
 
+/// The agent's [metrics](metrics.md) in Consul's format.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct MetricsJson<'a> {
+    /// The time of the request, in UTC.
     timestamp: String,
+    /// One entry for each series of a gauge.
     gauges: Vec<Gauge<'a>>,
+    /// Always empty.
+    ///
+    /// Schema: `Vec<Value>`
     points: [(); 0],
+    /// One entry for each series of a counter.
     counters: Vec<Counter<'a>>,
+    /// Always empty.
+    ///
+    /// Schema: `Vec<Value>`
     samples: [(); 0],
 }
 

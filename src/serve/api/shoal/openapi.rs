@@ -1,7 +1,8 @@
 //! The description of the API in the OpenAPI format.
 //!
-//! The document is the file `openapi.json`. Tests ensure that it contains all routes of the table with their
-//! methods and nothing else, and that answers match its schemas.
+//! The document is the file `openapi.json`. Its paths are written by hand, and `tests/docs/api_schemas` generates its
+//! schemas from the API's types. Tests ensure that it contains all routes of the table with their methods and nothing
+//! else, and that responses match its schemas.
 
 use crate::serve::api::call::reply::{HttpReply, set_header, text};
 use http::StatusCode;

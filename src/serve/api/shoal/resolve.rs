@@ -9,18 +9,30 @@ use crate::view::{FoundInstance, Health};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
+/// An instance that a lookup returns.
 #[derive(Serialize)]
 struct ResolvedInstance<'a> {
+    /// `address` and `port` as they stand in a URL.
     endpoint: String,
+    /// The instance's address, or else its node's address.
     address: String,
+    /// The port, or 0 if there is none.
     port: u16,
+    /// The name of the instance's node.
     node: &'a str,
+    /// The instance's ID.
     id: &'a str,
+    /// The instance's tags.
     tags: Vec<&'a str>,
+    /// The instance's metadata.
     meta: BTreeMap<&'a str, &'a str>,
+    /// The instance's [share of the traffic](reference/lookups.md#warnings-and-weights).
     weight: u16,
+    /// The instance's health.
+    ///
+    /// Schema: `"passing" | "warning"`
     status: Health,
-    /// Its server is known not to use TCP.
+    /// Present and true if the server is known not to use TCP.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     udp: bool,
 }

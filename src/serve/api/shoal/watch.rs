@@ -319,9 +319,12 @@ impl Watcher {
     }
 }
 
+/// The latest changes to this agent's view.
 #[derive(serde::Serialize)]
 struct LatestChanges {
+    /// The number of the newest change.
     index: u64,
+    /// The changes, oldest first.
     changes: Vec<ChangeEvent<Value>>,
 }
 
