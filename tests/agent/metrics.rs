@@ -1,4 +1,4 @@
-//! The agent, the documentation, the dashboard and the alerts use the same names of metrics.
+//! The agent, the dashboard and the alerts use the same names of metrics.
 
 use crate::support::{Agent, PATIENCE, Place, poll};
 use shoal_view::view::metrics::{Kind, METRICS, Metric, metric};
@@ -117,24 +117,6 @@ fn agent_exposes_exactly_the_metrics_of_the_table() {
         assert!(frames("_bytes") < value(&format!("shoal_datagrams_{way}_bytes_total")), "{way}");
         assert!(value(&format!("shoal_frames_{way}_total{{kind=\"swim\"}}")) > 0.0);
     }
-}
-
-/// Compares `docs/metrics.md` with the table. The error message contains the expected rows.
-#[test]
-fn metrics_page_matches_the_table() {
-    let rows: Vec<String> = METRICS
-        .iter()
-        .map(|m| {
-            let labels = m.labels.iter().map(|l| format!("`{l}`")).collect::<Vec<_>>().join(", ");
-            let labels = if labels.is_empty() { "-" } else { &labels };
-            format!("| `{}` | {} | {labels} | {} |", m.name, m.kind.as_str(), m.help)
-        })
-        .collect();
-    let page = file("docs/metrics.md");
-    let found: Vec<&str> =
-        page.lines().filter(|l| l.starts_with("| `shoal_") || l.starts_with("| `process_")).collect();
-    let wanted = rows.join("\n");
-    assert!(found == rows, "docs/metrics.md: expected these rows:\n{wanted}");
 }
 
 /// Counts the metrics that are named in a text with expressions.

@@ -9,6 +9,7 @@ mod support;
 mod architecture;
 mod ci;
 mod compare;
+mod generated;
 mod pages;
 mod protocol_numbers;
 mod record;
