@@ -6,6 +6,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod api_schemas;
 mod architecture;
 mod ci;
 mod compare;

@@ -6,7 +6,8 @@ const USER_WORDS_MAX: usize = 68_000;
 const TOP_PAGES_MAX: usize = 22;
 
 /// Nobody has to read these to use Shoal. They are for another audience, generated, or reached from a finding or an alert.
-const NOT_COUNTED: [&str; 5] = ["internals/", "consul/", "cli.md", "doctor.md", "alerts.md"];
+const NOT_COUNTED: [&str; 6] =
+    ["internals/", "consul/", "cli.md", "reference/api-schemas.md", "doctor.md", "alerts.md"];
 /// How a row of the generated table of metrics begins.
 const METRIC_ROW: &str = "| `shoal_";
 

@@ -1,6 +1,7 @@
 //! Checks the flags, paths, log lines, metrics and links in the text of pages. Each is looked up
 //! where it is defined, so that no page becomes outdated unnoticed.
 
+use super::generated::check_or_update;
 use super::pages::{Page, root};
 use super::support::{Place, help_at, subcommands};
 use regex::Regex;
@@ -95,15 +96,7 @@ fn the_page_of_commands_matches_the_help_texts() {
             ));
         }
     }
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        fs::write(root().join(PAGE), &page).expect("the page can be written");
-        return;
-    }
-    assert!(
-        found == page,
-        "{PAGE} is not what `shoal COMMAND --help` prints: \
-         UPDATE_DOCS=1 cargo test --test docs the_page_of_commands writes it anew"
-    );
+    check_or_update(PAGE, |_| page);
 }
 
 #[test]
@@ -171,27 +164,11 @@ fn sections(text: &str, depth: usize) -> BTreeMap<String, String> {
     sections
 }
 
-/// Collects the properties that a schema names, including those of nested objects.
-fn properties(schema: &Value, out: &mut BTreeSet<String>) {
-    if let Some(named) = schema["properties"].as_object() {
-        for (name, inside) in named {
-            out.insert(name.clone());
-            properties(inside, out);
-        }
-    }
-    for inside in ["items", "additionalProperties"] {
-        if schema[inside].is_object() {
-            properties(&schema[inside], out);
-        }
-    }
-}
-
 #[test]
-fn api_page_names_every_path_parameter_and_field() {
+fn api_page_names_every_path_and_parameter() {
     let api: Value = serde_json::from_str(&read("src/serve/api/openapi.json")).expect("is JSON");
     let page = read("docs/api.md");
     let endpoints = sections(&page, 3);
-    let shapes = sections(&page, 4);
     let common =
         sections(&page, 2).remove("Reading").expect("it has a section for the parameters of all reads");
     let mut faults = Vec::new();
@@ -219,22 +196,6 @@ fn api_page_names_every_path_parameter_and_field() {
             }
             if !section.contains("\n```sh") {
                 faults.push(format!("{wanted}: no example"));
-            }
-        }
-    }
-    for (name, schema) in api["components"]["schemas"].as_object().expect("has schemas") {
-        let mut fields = BTreeSet::new();
-        properties(schema, &mut fields);
-        if fields.is_empty() {
-            continue;
-        }
-        let Some(section) = shapes.get(name) else {
-            faults.push(format!("no section `{name}`: a heading of depth four"));
-            continue;
-        };
-        for field in fields {
-            if !regex(&format!(r"\b{field}\b")).is_match(section) {
-                faults.push(format!("{name}: the field {field} is not described"));
             }
         }
     }

@@ -1,7 +1,10 @@
 // Turns the options of `register` into a service definition of the agent's API.
 import { checkOptions, invalid, milliseconds, quoted } from "./arguments.ts";
 
-/** A check that the agent runs. It has the fields of `RegisterCheck` in Shoal's docs/api.md, whose durations are strings such as `"5s"`. */
+/**
+ * A check that the agent runs. It has the fields of `RegisterCheck` in Shoal's docs/reference/api-schemas.md, whose
+ * durations are strings such as `"5s"`.
+ */
 export interface CheckDefinition {
   /** A URL that must respond with status 2xx. */
   HTTP?: string;

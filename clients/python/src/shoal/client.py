@@ -79,7 +79,8 @@ class Client:
         - `all_instances`: callers get every instance of the service, whatever its zone and priority.
         - `single_writer`: callers get an instance of the service only while it is the only one that passes.
         - `ttl`: the instance is critical after this time without a heartbeat, in seconds.
-        - `checks`: further checks, which the agent runs, with the fields of `RegisterCheck` in docs/api.md:
+        - `checks`: further checks, which the agent runs, with the fields of `RegisterCheck` in
+          docs/reference/api-schemas.md:
           `{"HTTP": "http://127.0.0.1:8080/health", "Interval": "5s"}`.
         """
         if not isinstance(port, int):
