@@ -85,6 +85,13 @@ fn outage_samples_with(file: &str) -> Vec<Sample> {
     samples
 }
 
+/// The samples that have one kind of loss, each with its file: `losses`, or the `replaced_file` of releases before 0.8.0.
+fn samples_of_losses(replaced_file: &'static str) -> impl Iterator<Item = (Sample, &'static str)> {
+    [replaced_file, "losses"]
+        .into_iter()
+        .flat_map(|file| outage_samples_with(file).into_iter().map(move |sample| (sample, file)))
+}
+
 /// Checks that the services with this `health` are the `recorded` ones, with their reasons, and that `file` is why.
 fn assert_health_depends_on(file: &str, health: &str, recorded: &[Value], sample: &Sample) {
     let reasons = |reports: &[Value]| -> Vec<String> {
@@ -102,23 +109,23 @@ fn assert_health_depends_on(file: &str, health: &str, recorded: &[Value], sample
 
 #[test]
 fn reports_the_vanished_services_of_releases() {
-    for sample in outage_samples_with("vanished") {
-        assert_health_depends_on("vanished", "vanished", &sample.answers.vanished, &sample);
+    for (sample, file) in samples_of_losses("vanished") {
+        assert_health_depends_on(file, "vanished", &sample.answers.vanished, &sample);
     }
 }
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "only Linux has a saved catalog")]
 fn reports_the_lost_primaries_of_releases() {
-    for sample in outage_samples_with("lost-primaries") {
-        assert_health_depends_on("lost-primaries", "standby", &sample.answers.on_standby, &sample);
+    for (sample, file) in samples_of_losses("lost-primaries") {
+        assert_health_depends_on(file, "standby", &sample.answers.on_standby, &sample);
     }
 }
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "only Linux has a saved catalog")]
 fn reports_the_crashes_of_releases() {
-    for sample in outage_samples_with("crashes") {
+    for (sample, file) in samples_of_losses("crashes") {
         let crashes = |reports: &[Value]| -> Vec<String> {
             let all = reports.iter().filter_map(|report| report["crashes"].as_array()).flatten();
             all.map(|crash| format!("{} on {} {}", crash["id"], crash["node"], crash["cause"])).collect()
@@ -127,7 +134,7 @@ fn reports_the_crashes_of_releases() {
             crashes(start_without(&sample, omitted).get("/v1/shoal/services").as_array().expect("is a list"))
         };
         assert_eq!(reported_without(&[]), crashes(&sample.answers.crashed), "{}", sample.release.display());
-        assert_ne!(reported_without(&["crashes"]), crashes(&sample.answers.crashed));
+        assert_ne!(reported_without(&[file]), crashes(&sample.answers.crashed));
     }
 }
 
@@ -162,7 +169,7 @@ fn keeps_the_remote_drains_of_releases() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "only Linux has a saved catalog")]
 fn remembers_which_outages_of_releases_were_planned() {
-    for sample in outage_samples_with("outages") {
+    for (sample, file) in samples_of_losses("outages") {
         let planned_without = |omitted: &[&str]| -> BTreeSet<String> {
             let opened = start_without(&sample, omitted);
             settled_status(&opened);
@@ -172,7 +179,7 @@ fn remembers_which_outages_of_releases_were_planned() {
         };
         assert_eq!(planned_without(&[]), sample.answers.planned_outages, "{}", sample.release.display());
         // This service was drained after it had failed.
-        assert!(planned_without(&["outages"]).contains("broken"));
+        assert!(planned_without(&[file]).contains("broken"));
     }
 }
 

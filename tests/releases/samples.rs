@@ -94,6 +94,14 @@ pub(crate) struct Answers {
     pub(crate) planned_outages: BTreeSet<String>,
 }
 
+impl Answers {
+    /// When each service vanished and each instance crashed, in milliseconds since 1970. A loss expires after an hour.
+    fn loss_times(&self) -> impl Iterator<Item = u64> {
+        let crashes = self.crashed.iter().filter_map(|report| report["crashes"].as_array()).flatten();
+        self.vanished.iter().chain(crashes).map(|loss| loss["since_unix_ms"].as_u64().expect("is a time"))
+    }
+}
+
 /// The data directory of one release.
 pub(crate) struct Sample {
     pub(crate) release: PathBuf,
@@ -171,19 +179,8 @@ impl Sample {
         if present.contains(&"catalog") {
             crate::catalog_stamp::renew(&data.join("catalog"));
         }
-        for name in ["vanished", "lost-primaries"].into_iter().filter(|name| present.contains(name)) {
-            let times = self
-                .answers
-                .vanished
-                .iter()
-                .map(|report| report["since_unix_ms"].as_u64().expect("is a time"));
-            crate::state_stamp::postdate(&data.join(name), times);
-        }
-        if present.contains(&"crashes") {
-            let crashes =
-                self.answers.crashed.iter().filter_map(|report| report["crashes"].as_array()).flatten();
-            let times = crashes.map(|crash| crash["since_unix_ms"].as_u64().expect("is a time"));
-            crate::state_stamp::postdate(&data.join("crashes"), times);
+        for name in REPLACED_FILES.iter().chain(&["losses"]).filter(|name| present.contains(name)) {
+            crate::state_stamp::postdate(&data.join(name), self.answers.loss_times());
         }
         copy
     }

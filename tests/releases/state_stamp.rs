@@ -36,12 +36,14 @@ pub(crate) fn renew(data: &Path, recorded_boot: &str, this_boot: &str) {
     fs::write(data.join("journal"), renewed).expect("is written");
 }
 
-/// Replaces these times by the present, in a file with the layout of `state`.
+/// Replaces these times by the present, in a file with the layout of `state`. A time may be binary, or a number in JSON.
 pub(crate) fn postdate(file: &Path, times_unix_ms: impl Iterator<Item = u64>) {
+    let now = jiff::Timestamp::now().as_millisecond();
     let mut body = fs::read(file).expect("is readable");
     body.truncate(body.len() - CHECKSUM_BYTES);
     for time in times_unix_ms {
-        body = replaced(&body, &time.to_le_bytes(), &jiff::Timestamp::now().as_millisecond().to_le_bytes());
+        body = replaced(&body, &time.to_le_bytes(), &now.to_le_bytes());
+        body = replaced(&body, time.to_string().as_bytes(), now.to_string().as_bytes());
     }
     body.extend(xxh3_128(&body).to_le_bytes());
     fs::write(file, body).expect("is written");

@@ -194,6 +194,22 @@ mod tests {
         assert_eq!(LossLedger::from_rows(vec![later, "damaged".to_owned()]).to_rows(), [ROW]);
     }
 
+    /// `tests/releases/outage.rs` checks their effect on a running agent, which shows only some of the fields.
+    #[test]
+    fn rows_that_releases_saved_keep_every_field() {
+        let releases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases")).unwrap();
+        let mut files: Vec<_> =
+            releases.map(|release| release.unwrap().path().join("outage/losses")).collect();
+        files.retain(|file| file.exists());
+        assert!(!files.is_empty(), "no release has the file");
+        for file in files {
+            let rows: Vec<String> = read(&file, "prod");
+            assert!(rows.iter().any(|row| row.contains("exited with status 3")), "{}", file.display());
+
+            assert_eq!(LossLedger::from_rows(rows.clone()).to_rows(), rows, "{}", file.display());
+        }
+    }
+
     #[tokio::test]
     async fn losses_from_before_a_rollback_are_dropped() {
         let dir = tempfile::tempdir().unwrap();

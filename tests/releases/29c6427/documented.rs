@@ -1,4 +1,4 @@
-//! The Rust that the user docs of 0.7.0 show. Every later version must compile this file unchanged.
+//! The Rust that the user docs of 0.8.0 show. Every later version must compile this file unchanged.
 //!
 //! Most modules are copies of examples. Those whose names end in `_calls` use what the pages name in prose and tables.
 
@@ -261,6 +261,17 @@ pub mod sandbox_isolated {
     let redis = web.forward((db.ip, 6379).into()).await?; // as `web` reaches it
     db.slow(std::time::Duration::from_millis(200)).await?;
     let connection = std::net::TcpStream::connect(redis)?;
+    Ok(())
+    }
+}
+
+/// From the module `shoal_client::sandbox`.
+pub mod sandbox_file {
+    async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    let sandbox = shoal_client::sandbox::Sandbox::start_file("sandbox.toml").await?;
+    sandbox.start_load().await?;
+    sandbox.host("a").expect("the file has this host").restart().await?;
+    assert_eq!(sandbox.stop_load().await?.failures, []);
     Ok(())
     }
 }
