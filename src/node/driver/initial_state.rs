@@ -22,7 +22,7 @@ pub(super) struct InitialState {
     /// `None` unless an earlier run saved its state.
     pub(super) last_generation: Option<Generation>,
     /// The version in the node's first record. It is the last run's version, which other members know.
-    pub(super) version: String,
+    version: String,
     /// The view's index keeps rising across restarts: by the clock's microseconds, or by the saved limit if that is higher.
     pub(super) index_seed: u64,
     pub(super) local: LocalState,

@@ -154,8 +154,7 @@ impl BoundNode {
         let key_watch = KeyWatch::new(plan.decision.notes, unreached);
         let diagnostics = DiagnosticQueue::new(plan.moved_from, plan.transition.as_ref(), runtime.clone());
         let (cache_dir, cluster) = (setup.data_dir.as_deref(), &identity.cluster);
-        let last_run = run.last_generation.map(|generation| (run.version.as_str(), generation));
-        let losses_file = cache_dir.map(|dir| open_losses(dir, cluster, last_run, runtime));
+        let losses_file = cache_dir.map(|dir| open_losses(dir, cluster, runtime));
         if let Some(file) = &losses_file {
             builder.restore_losses(file.content());
         }

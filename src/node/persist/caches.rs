@@ -91,11 +91,6 @@ impl<T: CachedRows> CacheFile<T> {
         self.0.borrow().clone()
     }
 
-    /// Saves the content soon, even if it has not changed.
-    pub(super) fn save_again(&self) {
-        self.0.send_modify(|_| {});
-    }
-
     /// Saves `content` soon, if it has changed.
     pub(in crate::node) fn follow(&self, content: &T) {
         if !self.0.borrow().is_same(content) {

@@ -4,15 +4,13 @@
 //! Releases up to 0.7.0 wrote four files instead. They are read for good, and removed once `losses` has their content.
 
 use super::caches::{CacheFile, CachedRows, read};
-use crate::host::edge::disk::disk;
-use crate::model::{CrashReport, Generation};
+use crate::model::CrashReport;
 use crate::view::{
     CrashState, Folded, InstanceCrash, LossLedger, LostPrimary, OutageOrigin, ServiceLosses, VanishedService,
     fold,
 };
 use serde::{Deserialize, Serialize};
 use std::path::Path;
-use std::time::{Duration, UNIX_EPOCH};
 use tokio::runtime::Handle;
 
 /// The names of the fields are stored.
@@ -119,35 +117,13 @@ impl CachedRows for LossLedger {
     }
 }
 
-/// Opens `losses`, and adds the files of earlier releases. `last_run` has the saved version and generation of the agent's last run.
-pub(in crate::node) fn open_losses(
-    dir: &Path,
-    cluster: &str,
-    last_run: Option<(&str, Generation)>,
-    runtime: &Handle,
-) -> CacheFile<LossLedger> {
-    // 0.7.0 leaves the file as it is, whatever recovers meanwhile. The version alone does not show that 0.7.0 has run, because an
-    // upgraded agent keeps saving the previous one for a few seconds. But such a run has saved the file.
-    let doubtful_run = last_run.filter(|(version, _)| version.starts_with("0.7."));
-    let is_outdated =
-        doubtful_run.is_some_and(|(_, generation)| predates(&dir.join(LossLedger::FILE), generation));
+/// Opens `losses`, and adds the files of earlier releases.
+pub(in crate::node) fn open_losses(dir: &Path, cluster: &str, runtime: &Handle) -> CacheFile<LossLedger> {
     let file = CacheFile::open(dir, cluster, runtime);
-    let mut ledger = if is_outdated { LossLedger::default() } else { file.content() };
+    let mut ledger = file.content();
     read_earlier_files(dir, cluster).into_iter().for_each(|losses| losses.add_to(&mut ledger));
     file.follow(&ledger);
-    if doubtful_run.is_some() {
-        file.save_again();
-    }
     file
-}
-
-/// Whether the file was written before the run with this generation started.
-fn predates(path: &Path, generation: Generation) -> bool {
-    /// File systems read a coarse clock.
-    const SLACK: Duration = Duration::from_millis(100);
-    let started = UNIX_EPOCH + Duration::from_millis(generation.0);
-    let written = || disk().open_regular(path).ok()?.created();
-    written().is_none_or(|written| written + SLACK < started)
 }
 
 fn read_earlier_files(dir: &Path, cluster: &str) -> Vec<SavedLosses> {
@@ -185,6 +161,7 @@ fn read_earlier_files(dir: &Path, cluster: &str) -> Vec<SavedLosses> {
 mod tests {
     use super::*;
     use crate::node::persist::format;
+    use std::time::Duration;
 
     const ROW: &str = r#"{"service":"web","vanished":["Web",5,"n2 left"],"primary":[4,10],"began_with_drain":true,"needed":3,"stops":[["n3",1]],"unnamed":[2,1],"crashes":[{"node":"N2","id":"b","cause":"failed","since_unix_ms":3,"state":"open","recent_ms":[1,2,3]},{"node":"n1","id":"a","cause":"failed","since_unix_ms":4,"state":"retired","recent_ms":[]}]}"#;
 
@@ -211,30 +188,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn losses_from_before_a_rollback_are_dropped() {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("losses"), format::encode(&("dc1", vec![ROW])).unwrap()).unwrap();
-
-        let now_ms = crate::node::clock::unix_millis();
-        let (before, after) = (Generation(now_ms - 60_000), Generation(now_ms + 60_000));
-
-        for (last_run, is_kept) in
-            [(("0.8.0", after), true), (("0.7.0", before), true), (("0.7.0+a", after), false)]
-        {
-            let file = open_losses(dir.path(), "dc1", Some(last_run), &Handle::current());
-
-            assert_eq!(file.content() != LossLedger::default(), is_kept, "{last_run:?}");
-        }
-    }
-
-    #[tokio::test]
     async fn earlier_files_are_added_and_removed_once_they_are_saved() {
         let dir = tempfile::tempdir().unwrap();
         let (path, old) = (dir.path().join("losses"), dir.path().join("vanished"));
         std::fs::write(&path, format::encode(&("dc1", vec![ROW])).unwrap()).unwrap();
         std::fs::write(&old, format::encode(&("dc1", vec![("DB", 7_u64, "n4 left")])).unwrap()).unwrap();
 
-        let file = open_losses(dir.path(), "dc1", None, &Handle::current());
+        let file = open_losses(dir.path(), "dc1", &Handle::current());
 
         assert!(file.content().vanished().map(|(_, service)| &*service.name).eq(["DB", "Web"]));
         let removed = async {
