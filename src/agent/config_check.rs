@@ -4,7 +4,7 @@ use super::addresses::AgentAddresses;
 use super::args::AgentArgs;
 use super::config::AgentConfig;
 use super::run::{EXIT_WRONG_USE, write_error};
-use super::{trial, upgrade_notes};
+use super::trial;
 use crate::client::{Client, default_socket_path, default_socket_path_for};
 use crate::model::{RestartForecast, visible};
 use shoal_types::api::ForecastReport;
@@ -78,9 +78,6 @@ fn check_files(args: &AgentArgs, out: &mut dyn Write, err: &mut dyn Write) -> Op
     let left_out = tried.iter().flat_map(|(_, left_out)| left_out.iter().cloned());
     let warnings = warnings.into_iter().map(ToString::to_string).chain(left_out);
     let warnings = warnings.chain(super::forecast::missing_templates(&config));
-    let templates = config.templates().iter().flat_map(|plan| &plan.files);
-    let old_templates = templates.filter_map(|file| upgrade_notes::old_template(&file.template));
-    let warnings = warnings.chain(old_templates);
     for warning in warnings.chain(config.unusable_join_programs()).chain(config.lack_of_files()) {
         write_warning(err, &warning);
     }

@@ -37,7 +37,6 @@ pub mod testing;
 mod tests;
 mod trial;
 mod unix_socket;
-mod upgrade_notes;
 
 pub use crate::node::{DataDirError, Ended, Interference};
 pub use args::AgentArgs;
@@ -52,4 +51,3 @@ pub use logging::LogControl;
 #[doc(hidden)]
 pub use run::run;
 pub use shell::{Running, Shell, Wiring};
-pub use upgrade_notes::old_template;

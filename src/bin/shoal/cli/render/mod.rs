@@ -164,9 +164,6 @@ async fn keep_rendered(
             "warning: {out:?} is the name of the file; pass a command with --exec, not after a colon"
         ));
     }
-    for warning in plan.files.iter().filter_map(|file| shoal::agent::old_template(&file.template)) {
-        output.warn(&warning);
-    }
     if once {
         return match render::once(plan, client, signals, output).await? {
             RenderPass::Done => Ok(Exit::Done),
