@@ -1,20 +1,9 @@
 //! Words the agent's verdict on an instance for the commands and the sandbox.
 //!
-//! Nothing here names a cause, so a new one needs no change. An agent of 0.7.0 sends no `cause` and no `label`, and its
-//! `left_out` stands in for both.
+//! Nothing here names a cause, so a new one needs no change.
 
+use shoal_types::Health;
 use shoal_types::api::{Routing, RoutingRow};
-use shoal_types::{Health, InstanceCause};
-
-/// Why the instance is not returned, or else what is wrong with it.
-pub(crate) fn cause_of(routing: &Routing) -> Option<InstanceCause> {
-    routing.cause.or(routing.left_out)
-}
-
-/// The cause in a few words.
-pub(crate) fn label_of(routing: &Routing) -> Option<&str> {
-    routing.label.as_deref().or_else(|| Some(routing.left_out?.label()))
-}
 
 /// What checks and port checks say about the cause. A finding that would be a second reason is omitted, such as the warning
 /// of a standby or the closed port of a drained host.
@@ -36,12 +25,12 @@ pub(crate) fn port_problem(routing: &Routing) -> Option<&'static str> {
 
 /// Whether the instance is not returned, for a cause that needs no attention.
 pub(crate) fn is_expected_exclusion(routing: &Routing) -> bool {
-    !routing.returned && cause_of(routing).is_some_and(|cause| !cause.is_problem())
+    !routing.returned && routing.cause.is_some_and(|cause| !cause.is_problem())
 }
 
 /// The one reason with its evidence, to follow the instance's status. The reason is omitted if the status states it.
 pub(crate) fn reason_after_status(row: &RoutingRow) -> Option<String> {
-    let is_stated = !row.status.is_usable() && cause_of(&row.routing) == row.routing.left_out;
+    let is_stated = !row.status.is_usable() && row.routing.cause == row.routing.left_out;
     let why = row.routing.why.as_deref().filter(|_| !is_stated);
     join(why, evidence(row).as_deref(), ": ")
 }
@@ -56,7 +45,7 @@ fn join(first: Option<&str>, second: Option<&str>, separator: &str) -> Option<St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use shoal_types::InstanceCause;
 
     #[test]
     fn each_cause_is_the_only_reason_whatever_else_is_wrong() {
@@ -65,19 +54,7 @@ mod tests {
             let reason = Some("slow disk".to_owned());
             let row = RoutingRow { status: Health::Warning, reason, routing, ..RoutingRow::default() };
             assert_eq!(reason_after_status(&row).as_deref(), Some(cause.explanation()));
-            assert_eq!(label_of(&row.routing), Some(cause.label()));
+            assert_eq!(row.routing.label.as_deref(), Some(cause.label()));
         }
-    }
-
-    #[test]
-    fn row_of_an_agent_without_verdicts_keeps_its_reason() {
-        let row = json!({"status": "critical", "left_out": "critical", "why": "it is critical",
-            "reason": "disk full", "port_check": "closed"});
-        let row: RoutingRow = serde_json::from_value(row).expect("a row");
-        assert_eq!(label_of(&row.routing), Some("critical"));
-        assert_eq!(
-            reason_after_status(&row).as_deref(),
-            Some("disk full; port check: closed or unreachable")
-        );
     }
 }

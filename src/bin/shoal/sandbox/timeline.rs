@@ -3,7 +3,6 @@
 //! The agents' own history cannot serve for this. It lacks the faults, its lines about checks bury the rest, and a dead host's
 //! is out of reach.
 
-use crate::console::routing::cause_of;
 use crate::console::table::on_one_line;
 use serde::{Deserialize, Serialize};
 use shoal::client::Client;
@@ -203,7 +202,7 @@ fn describe_services(rows: &[RoutingRow]) -> BTreeMap<String, LookupText> {
 fn describe_service(name: &str, rows: &[&RoutingRow], label: fn(&RoutingRow) -> String) -> String {
     let (mut returned, mut excluded) = (BTreeSet::new(), BTreeSet::new());
     for row in rows {
-        match cause_of(&row.routing) {
+        match row.routing.cause {
             Some(cause) if !row.routing.returned => excluded.insert(format!("{}: {cause}", label(row))),
             Some(_) | None => returned.insert(label(row)),
         };

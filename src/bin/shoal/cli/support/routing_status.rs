@@ -6,7 +6,7 @@ use crate::cli::services::SelectionFlags;
 use crate::cli::support::check_output;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use crate::console::routing::{evidence, label_of, reason_after_status};
+use crate::console::routing::{evidence, reason_after_status};
 use crate::console::table::shown_cells;
 use jiff::ZonedDateTime;
 use shoal::client::{Client, Endpoint, Error, Query};
@@ -90,7 +90,7 @@ pub(in crate::cli) fn print_instances(
             Endpoint::join(&row.address, row.port),
             row.status.to_string(),
             row.tags.join(","),
-            match label_of(&row.routing) {
+            match &row.routing.label {
                 Some(label) if for_people => format!("{returned}, {label}"),
                 Some(_) | None => returned.to_owned(),
             },

@@ -3,7 +3,7 @@
 use super::super::checks::title;
 use super::super::support::check_output;
 use super::model::{Model, Tab, TopAction};
-use crate::console::routing::{evidence, is_expected_exclusion, label_of};
+use crate::console::routing::{evidence, is_expected_exclusion};
 use crate::console::table::on_one_line;
 use shoal::client::{Check, Health};
 use shoal_protocol::model::CheckStatus;
@@ -190,7 +190,7 @@ impl Model {
             let detail = evidence(row).map(|text| (format!("  {}", on_one_line(&text)), None));
             return [(head, None)].into_iter().chain(detail).collect();
         }
-        let mut lines = vec![match label_of(&row.routing) {
+        let mut lines = vec![match &row.routing.label {
             None => (head, Some(CheckStatus::Passing)),
             Some(label) if row.routing.returned => (format!("{head}, {label}"), Some(CheckStatus::Warning)),
             Some(_) if row.status.is_usable() => (head, Some(CheckStatus::Warning)),
