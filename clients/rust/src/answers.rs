@@ -157,7 +157,7 @@ pub struct Member {
     pub flapping: bool,
     /// Whether its agent announced that it restarts. Its services stay in use meanwhile.
     pub restarting: bool,
-    /// Whether it has failed, and is one of many hosts that come and go. Always `false` from an agent before 0.8.0.
+    /// Whether it has failed, and is one of many hosts that come and go.
     pub gone: bool,
     /// When the agent learned its status, in milliseconds since 1970; `None` if the agent does not send it.
     pub since_unix_ms: Option<u64>,

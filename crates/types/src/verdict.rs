@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// Whether lookups may return an instance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Usability {
     /// They return it unless they prefer another instance.
@@ -15,6 +15,7 @@ pub enum Usability {
     /// They return it only while no other instance passes.
     LastResort,
     /// They never return it.
+    #[default]
     Excluded,
 }
 

@@ -27,7 +27,6 @@ pub struct DoctorResponse {
     pub warnings: Vec<String>,
     /// Up to 32 services that this host has looked up within an hour, the latest first. Empty without the `callers` or
     /// `administer` permission.
-    #[serde(default)]
     pub looked_up: Vec<String>,
 }
 

@@ -18,11 +18,7 @@ pub struct Routing {
     /// The `cause` as a sentence, if the instance is not returned.
     pub why: Option<String>,
     /// Whether lookups may return the instance.
-    ///
-    /// `None` from an agent before 0.8.0.
-    ///
-    /// Schema: `Usability`
-    pub verdict: Option<Usability>,
+    pub verdict: Usability,
     /// The [one reason](reference/service-health.md#verdicts) why the instance is not returned, or else what is wrong
     /// with it.
     pub cause: Option<InstanceCause>,
@@ -184,7 +180,7 @@ impl Routing {
             returned: left_out.is_none(),
             left_out,
             why: left_out.and(cause).map(|cause| cause.explanation().to_owned()),
-            verdict: Some(cause.map_or(Usability::Usable, InstanceCause::usability)),
+            verdict: cause.map_or(Usability::Usable, InstanceCause::usability),
             cause,
             label,
             problem: [cause, own].into_iter().flatten().any(InstanceCause::is_problem),
@@ -234,8 +230,7 @@ impl ReturnedCounts {
     pub fn add(&mut self, routing: &Routing) {
         self.instances += 1;
         self.returned += usize::from(routing.returned);
-        if let Some(cause) = routing.cause.or(routing.left_out) {
-            let label = routing.label.clone().unwrap_or_else(|| cause.label().to_owned());
+        if let (Some(cause), Some(label)) = (routing.cause, routing.label.clone()) {
             *self.causes.entry((routing.returned, cause, label)).or_default() += 1;
         }
     }

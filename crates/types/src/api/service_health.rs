@@ -85,7 +85,6 @@ pub struct HealthReport {
     /// How many instances lookups can choose from.
     pub usable: u32,
     /// How many instances a lookup without tags or filters returns on this host.
-    #[serde(default)]
     pub returned: u32,
     /// Whether the service has the option `single_writer`.
     pub single_writer: bool,

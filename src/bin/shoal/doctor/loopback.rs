@@ -18,7 +18,7 @@ pub(crate) fn loopback_only(instances: &[RoutingRow]) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     for service in instances {
         let (Ok(ip), Some(bound)) = (service.address.parse(), listeners.get(&service.port)) else { continue };
-        let is_usable = service.routing.verdict == Some(Usability::Usable);
+        let is_usable = service.routing.verdict == Usability::Usable;
         // Only an address of this host can be bound. The command may run in a container, or the instance elsewhere.
         if is_usable && accepts_only_on_loopback(bound, ip) && UdpSocket::bind((ip, 0)).is_ok() {
             findings.push(

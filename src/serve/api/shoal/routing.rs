@@ -23,7 +23,7 @@ const fn has_cause(routed: &RoutedInstance) -> bool {
 fn row(routed: &RoutedInstance) -> RoutingRow {
     let mut row = RoutingRow::from(InstanceState::from(routed));
     row.routing.port_check = port_finding(&routed.node, &routed.instance);
-    row.last_resort = routed.health.is_usable() && row.routing.verdict == Some(Usability::LastResort);
+    row.last_resort = routed.health.is_usable() && row.routing.verdict == Usability::LastResort;
     row
 }
 

@@ -47,7 +47,7 @@ fn polled(seconds: u64, times: u64) -> Polled {
         instance("n3", Health::Critical, Routing { priority: 1, ..excluded(InstanceCause::HostFailed) }),
     ];
     let report = json!({"service": "web", "health": "degraded", "since_unix_ms": 0, "reason": "", "instances": 3,
-        "usable": 1, "single_writer": false, "drained": false});
+        "usable": 1, "returned": 1, "single_writer": false, "drained": false});
     let report = serde_json::from_value(report).expect("a report");
     Polled {
         at: Duration::from_secs(seconds),
