@@ -116,7 +116,7 @@ async fn keep_alive_fails_if_the_server_lacks_the_route_for_claims() {
     agent.set_claim_status(Some(404));
     let error = client(&agent).keep_alive(web()).await.expect_err("is refused").to_string();
     let socket = agent.socket().display().to_string();
-    assert!(error.contains(&socket) && error.contains("expected a Shoal agent of version 0.7.0"), "{error}");
+    assert!(error.contains(&socket) && error.contains("expected a Shoal agent of version 0.8.0"), "{error}");
     assert_eq!(agent.asked(""), 1);
 }
 

@@ -83,7 +83,7 @@ export class Registration implements AsyncDisposable {
     const body = asJson({ ...this.#claim, PortClosed, Receipt: before?.Receipt, Phase: this.#closed ? "draining" : "ready" });
     const response = await this.#agent.send({ method: "PUT", path: this.#release.path, body, ...options }).catch((error) => {
       // An agent accepts any holder's number, so the server lacks the route.
-      const expected = "expected a Shoal agent of version 0.7.0 or later";
+      const expected = "expected a Shoal agent of version 0.8.0 or later";
       throw error instanceof UnknownServiceError ? new ShoalError(`the server responds to a claim with 404: ${expected}`) : error;
     });
     const standing = parse(response.body, (json: ClaimStanding) => ({ ...json, id: json.Receipt.ID }));

@@ -62,7 +62,7 @@ def test_answer_that_no_agent_gives(answer: bytes, error: type[Exception]) -> No
     assert raised.type is error
 
 
-NO_CLAIMS = "404: expected a Shoal agent of version 0.7.0 or later"
+NO_CLAIMS = "404: expected a Shoal agent of version 0.8.0 or later"
 
 
 @pytest.fixture

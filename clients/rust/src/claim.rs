@@ -250,7 +250,7 @@ impl Claimant {
             Err(error) if error.is_unknown() => Err(Error::Api {
                 status: 404,
                 message: format!(
-                    "the server at {} responds to /v1/shoal/holders with 404: expected a Shoal agent of version 0.7.0 or later",
+                    "the server at {} responds to /v1/shoal/holders with 404: expected a Shoal agent of version 0.8.0 or later",
                     self.client.address()
                 ),
             }),

@@ -75,7 +75,7 @@ class Claim:
         except UnknownServiceError:
             # An agent accepts any holder's number, so a 404 means that the server lacks the route.
             raise NoClaimsError(
-                "the server responds to /v1/shoal/holders with 404: expected a Shoal agent of version 0.7.0 or later"
+                "the server responds to /v1/shoal/holders with 404: expected a Shoal agent of version 0.8.0 or later"
             ) from None
         except ConflictError as error:
             raise InvalidArgumentError(str(error)) from None

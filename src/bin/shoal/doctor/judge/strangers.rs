@@ -233,7 +233,7 @@ mod tests {
             ("unsealed", "unsealed", "start the agent at 10.0.0.9:7946"),
             ("forged", "forged", "ip saddr 10.0.0.9 drop"),
             ("other_cluster", "other_cluster", "give its current name to the host that lacks it"),
-            ("version", "other_protocol", "this one is 0.7.0"),
+            ("version", "other_protocol", "this one is 0.8.0"),
             ("oversize", "datagrams_too_large", "max_datagram_bytes"),
         ] {
             let finding = &found(judge, stranger(why, 5_000))[0];

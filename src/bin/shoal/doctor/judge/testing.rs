@@ -11,7 +11,7 @@ use shoal_protocol::model::{
 
 pub(super) fn member(n: u8, status: &str) -> Member {
     let member = json!({"name": format!("n{n}"), "address": format!("10.0.0.{n}:7946"), "status": status,
-        "id": format!("id-{n}"), "version": "0.7.0", "tags": {}, "rtt_ms": 0.5});
+        "id": format!("id-{n}"), "version": "0.8.0", "tags": {}, "rtt_ms": 0.5});
     serde_json::from_value(member).expect("a member")
 }
 
@@ -34,7 +34,7 @@ pub(super) fn healthy() -> Facts {
         node: "n1".to_owned(),
         node_id: "id-1".to_owned(),
         cluster: "shoal".to_owned(),
-        version: "0.7.0".to_owned(),
+        version: "0.8.0".to_owned(),
         advertised: "10.0.0.1:7946".to_owned(),
         bound: "10.0.0.1:7946".to_owned(),
         sealed: true,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 /// Maximum number of names that are listed for one version.
 const NAMES_MAX: usize = 5;
 /// The major and minor number of the oldest release that works in a cluster with this version.
-const PREVIOUS_RELEASE: (u32, u32) = (0, 7);
+const PREVIOUS_RELEASE: (u32, u32) = (0, 8);
 
 /// The major and minor number of a version such as `0.6.0+build`.
 fn release_of(version: &str) -> Option<(u32, u32)> {
@@ -64,9 +64,9 @@ mod tests {
 
     #[test]
     fn mixed_versions_are_a_note_with_their_nodes() {
-        let mixed = found(judge, |facts| facts.members[1].version = "0.7.1".to_owned());
+        let mixed = found(judge, |facts| facts.members[1].version = "0.8.1".to_owned());
         assert_eq!((mixed[0].name.as_str(), mixed[0].severity), ("versions_mixed", Severity::Note));
-        assert_eq!(mixed[0].seen, "0.7.0: 2 (n1, n3); 0.7.1: 1 (n2)");
+        assert_eq!(mixed[0].seen, "0.8.0: 2 (n1, n3); 0.8.1: 1 (n2)");
     }
 
     #[test]
@@ -77,11 +77,11 @@ mod tests {
             });
             findings.into_iter().find(|finding| finding.name == FindingName::UnsupportedVersion)
         };
-        let finding = unsupported("0.6.9+build", MemberStatus::Alive).expect("is too old");
+        let finding = unsupported("0.7.9+build", MemberStatus::Alive).expect("is too old");
         assert_eq!((finding.about.as_str(), finding.severity), ("n2", Severity::Warning));
-        assert_eq!(finding.seen, "version 0.6.9+build: expected 0.7.0 or later");
+        assert_eq!(finding.seen, "version 0.7.9+build: expected 0.8.0 or later");
         assert_eq!(unsupported("0.5.0", MemberStatus::Left), None);
-        for version in ["0.7.0", "0.10.0-rc.1", "1.0.0", "", "custom"] {
+        for version in ["0.8.0", "0.10.0-rc.1", "1.0.0", "", "custom"] {
             assert_eq!(unsupported(version, MemberStatus::Alive), None, "{version}");
         }
     }

@@ -199,7 +199,7 @@ mod tests {
     }
 
     const CLAIM: &str = "PUT /v1/shoal/holders/";
-    const NO_ROUTE: &str = "404: expected a Shoal agent of version 0.7.0 or later";
+    const NO_ROUTE: &str = "404: expected a Shoal agent of version 0.8.0 or later";
     const RELEASE: &str = "DELETE /v1/shoal/holders/";
     const TERM: CommandSignal = CommandSignal::Named(Signal::SIGTERM);
 
