@@ -24,7 +24,6 @@ from system.harness import Agent, Sandbox, isolate, poll, programs
 HERE = Path(__file__).resolve().parent
 SIZES = (10, 2_000, 10_000)
 HOSTS = 5
-NODE_CLIENTS = ("clients/node/src/index.ts", "docs/examples/shoal.mjs")
 CHANGES, CHANGE_INTERVAL_S = 60, 0.05
 ROUTES = {
     "`/v1/shoal/resolve`": "/v1/shoal/resolve/web",
@@ -85,8 +84,8 @@ def measure_service(sandbox: Sandbox, checkout: Path, size: int) -> Cells:
             agent.text("GET", route)
         yield f"{name}, ms in the agent", (cpu_ms(agent.process.pid) - before) / 40
     variables = ["env", f"SHOAL_SOCKET={agent.socket}", f"PYTHONPATH={checkout}/clients/python/src"]
-    # Node runs the package's TypeScript as it is. 0.7.0 has a single file instead.
-    node_client = next(path for name in NODE_CLIENTS if (path := checkout / name).exists())
+    # Node runs the package's TypeScript as it is.
+    node_client = checkout / "clients/node/src/index.ts"
     callers: dict[str, list[str | Path]] = {
         "Python": [sys.executable, "-B", HERE / "caller.py", "web"],
         "Node": ["node", HERE / "caller.mjs", "web", node_client],
