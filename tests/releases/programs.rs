@@ -1,6 +1,6 @@
 //! The Rust that a release's user docs show still compiles, and works as the docs say.
 
-#[path = "29c6427/documented.rs"]
+#[path = "0.8.0/documented.rs"]
 #[allow(warnings, unreachable_pub, clippy::all, clippy::restriction, reason = "frozen, and partly only compiled")]
 #[rustfmt::skip]
 mod documented;

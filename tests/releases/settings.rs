@@ -11,7 +11,7 @@ use std::path::Path;
 const FILES: &[(&str, &str)] = &[
     ("keys", "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"),
     ("former-keys", "ICEiIyQlJicoKSorLC0uLzAxMjM0NTY3ODk6Ozw9Pj8=\n"),
-    ("service-key", include_str!("8c16ee1/protected/db.key")),
+    ("service-key", include_str!("0.5.0/protected/db.key")),
     ("token", "0123456789abcdef\n"),
     ("template", "{{ services()|length }}\n"),
 ];

@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 const RULES: &str = "packaging/prometheus/alerts.yml";
-const RULES_OF_0_4: &str = "tests/releases/62bb510/alerts.yml";
+const RULES_OF_0_4: &str = "tests/releases/0.4.0/alerts.yml";
 const VERDICTS: &str = "src/tests/virtual_time/alerts/verdicts.yml";
 const HOSTS: usize = 5;
 /// Longer than `verdicts.yml` lets any alert outlast its cause.
