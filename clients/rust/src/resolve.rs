@@ -21,9 +21,9 @@ pub struct RankedInstance {
     /// Its share of the traffic within its group. `None` if it was not compared, for example because it is not usable.
     #[serde(rename = "Weight", default)]
     pub weight: Option<u32>,
-    /// Whether lookups may return it. `None` from an agent before 0.8.0.
-    #[serde(rename = "Verdict", default)]
-    pub verdict: Option<Usability>,
+    /// Whether lookups may return it.
+    #[serde(rename = "Verdict")]
+    pub verdict: Usability,
     /// What is wrong with it, whatever the request.
     #[serde(rename = "Cause", default)]
     pub cause: Option<InstanceCause>,

@@ -180,7 +180,7 @@ mod tests {
             let entry = json!({
                 "Node": { "Node": "n1", "Address": "10.0.0.1" },
                 "Service": { "ID": port.to_string(), "Service": "db", "Port": port },
-                "Checks": [], "Rank": rank, "LeftOut": reason, "Weight": 1,
+                "Checks": [], "Rank": rank, "LeftOut": reason, "Weight": 1, "Verdict": "usable",
             });
             serde_json::from_value(entry).unwrap()
         };

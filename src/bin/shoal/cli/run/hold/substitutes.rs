@@ -110,7 +110,7 @@ mod tests {
         ] {
             let mut entry = json!({
                 "Node": {"Node": "b"}, "Service": {"Tags": ["shard-1"], "Meta": {}}, "Checks": [],
-                "Weight": 1, "Cause": null, "SingleWriter": false,
+                "Weight": 1, "Verdict": "usable", "Cause": null, "SingleWriter": false,
             });
             *entry.pointer_mut(field).unwrap() = value;
             let other = serde_json::from_value(entry).unwrap();
