@@ -3,6 +3,9 @@
 use super::{Endpoint, InstanceCause, RankedInstance, random};
 use std::borrow::Borrow;
 
+/// How often a choice draws before it walks the whole group, which is slow for a large service.
+const DRAWS_MAX: usize = 16;
+
 /// Instances with the same rank.
 #[derive(Debug)]
 pub(super) struct RankGroup<E = Endpoint> {
@@ -32,9 +35,11 @@ impl<E: Borrow<Endpoint>> RankGroup<E> {
 impl RankGroup {
     fn least_doubted(&self, doubt: impl Fn(&Endpoint) -> usize) -> Option<(usize, &Endpoint)> {
         // Drawing again among the best after a miss gives each of those its exact share.
-        let drawn = self.draw(random::bits())?;
-        if doubt(drawn) == 0 {
-            return Some((0, drawn));
+        for _ in 0..DRAWS_MAX.min(self.endpoints.len()) {
+            let drawn = self.draw(random::bits())?;
+            if doubt(drawn) == 0 {
+                return Some((0, drawn));
+            }
         }
         let doubts = Vec::from_iter(self.endpoints.iter().map(doubt));
         let least = *doubts.iter().min()?;
@@ -70,6 +75,11 @@ impl ChoiceGroups {
             groups: groups.into_iter().map(RankGroup::new).collect(),
             primary_groups,
         }
+    }
+
+    /// All that [`Self::pick`] chooses from without standbys.
+    pub(super) fn primaries(&self) -> impl Iterator<Item = &Endpoint> {
+        self.groups[..self.primary_groups].iter().flat_map(|group| &group.endpoints)
     }
 
     /// Chooses by weight among the instances with the least doubt, and then with the best rank.

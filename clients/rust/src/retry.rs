@@ -145,6 +145,12 @@ impl Balancer {
         self.failed.remove(endpoint);
     }
 
+    /// All that [`Self::choose_for_call`] can return without standbys, the best group first.
+    #[doc(hidden)]
+    pub fn endpoints_for_calls(&self) -> Vec<Endpoint> {
+        self.groups.borrow().primaries().cloned().collect()
+    }
+
     /// Prefers instances that this call has not tried, then those that are not avoided, and then the better group.
     #[doc(hidden)]
     pub fn choose_for_call(&self, tried: &[Endpoint], uses_standby: bool) -> Option<Endpoint> {
