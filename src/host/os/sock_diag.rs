@@ -91,6 +91,24 @@ impl SocketDiag {
         Ok(found.filter(|(state, _)| *state == TCP_ESTABLISHED).map(|(_, uid)| uid))
     }
 
+    /// Fails if the kernel lacks the module `tcp_diag`, which would make every connection look closed. A socket must listen at
+    /// `listener`.
+    pub fn check_tcp(&self, listener: SocketAddr) -> io::Result<()> {
+        match self.find(nix::libc::IPPROTO_TCP, listener, listener)? {
+            Some(_) => Ok(()),
+            None => Err(io::Error::new(io::ErrorKind::Unsupported, "the module tcp_diag is not loaded")),
+        }
+    }
+
+    /// Whether a process in this network namespace still has the socket of the connection from `own` to `other`.
+    pub fn is_open(&self, own: SocketAddr, other: SocketAddr) -> io::Result<bool> {
+        let mut response = [0; RESPONSE_BYTES];
+        let Some(message) = self.query(nix::libc::IPPROTO_TCP, 0, (own, other), &mut response)? else {
+            return Ok(false);
+        };
+        Ok(field(message, STATE_AT)? != [TCP_LISTEN] && field(message, INODE_AT)? != [0; 4])
+    }
+
     /// For the connection from `own` to `other`. `None` if it is closed. `TCP_INFO` has the same data, but needs `unsafe`.
     pub fn progress(&self, own: SocketAddr, other: SocketAddr) -> io::Result<Option<TcpProgress>> {
         let mut response = [0; RESPONSE_BYTES];
@@ -285,6 +303,19 @@ mod tests {
 
         assert!(diag.progress(own, other).unwrap().unwrap().queued > 0);
         assert_eq!(diag.progress(other, SocketAddr::from(([127, 0, 0, 1], 9))).unwrap(), None);
+    }
+
+    #[test]
+    fn half_closed_socket_is_open_and_a_closed_one_is_not() {
+        let (diag, listener) = (SocketDiag::open().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (own, other) = (stream.local_addr().unwrap(), stream.peer_addr().unwrap());
+        diag.check_tcp(other).unwrap();
+
+        stream.shutdown(std::net::Shutdown::Write).unwrap();
+        assert!(diag.is_open(own, other).unwrap());
+        drop(stream);
+        assert!(!diag.is_open(own, other).unwrap());
     }
 
     #[test]
