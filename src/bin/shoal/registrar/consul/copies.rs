@@ -9,6 +9,7 @@ use super::original::{Directory, HostListing};
 use crate::registrar::RegistrarPlan;
 use crate::registrar::definition::{CheckDefinition, DefinedCheckKind, InstanceDefinition};
 use crate::registrar::instance::{ReportedState, STATE_TTL, WantedInstance, default_port};
+use crate::registrar::server_state::OWN_CHECK_NOTE;
 use serde_json::Value;
 use shoal::client::Check;
 use shoal_protocol::model::phrases::TTL_EXPIRED;
@@ -66,13 +67,12 @@ pub(super) fn plan<Source: Directory, Target: Directory>(
         let mut checks = vec![keeper];
         let heartbeat = ReportedState { is_heartbeat: true, ..ReportedState::new(CheckStatus::Passing, "") };
         let mut states = BTreeMap::from([(own, heartbeat)]);
-        let mut add = |check: &str, name: &str, state: ReportedState| {
+        let mut add = |check: &str, name: &str, notes: Option<&str>, state: ReportedState| {
             let check = format!("{copy}:{check}");
-            checks.push(CheckDefinition::named(
-                check.clone(),
-                name,
-                DefinedCheckKind::Ttl(STATE_TTL.to_owned()),
-            ));
+            let mut definition =
+                CheckDefinition::named(check.clone(), name, DefinedCheckKind::Ttl(STATE_TTL.to_owned()));
+            definition.options.notes = notes.map(str::to_owned);
+            checks.push(definition);
             states.insert(check, state);
         };
         for (check_id, check) in
@@ -80,16 +80,18 @@ pub(super) fn plan<Source: Directory, Target: Directory>(
         {
             // A maintenance has its reason in the notes.
             let output = if check.output.is_empty() { &check.notes } else { &check.output };
+            let is_own = !check.service_id.is_empty() && !check_id.starts_with('_');
             add(
                 check_id,
                 &check.name,
+                is_own.then_some(OWN_CHECK_NOTE),
                 ReportedState::new(check.status, shareable_output(output, check.status)),
             );
         }
         if is_outdated {
             let state =
                 ReportedState::new(CheckStatus::Critical, "the agent that has the original does not answer");
-            add("_outdated", "The original is known", state);
+            add("_outdated", "The original is known", None, state);
         }
         let fields =
             Target::FIELDS.iter().chain(&["Address", "Meta"]).filter(|field| !service[**field].is_null());

@@ -5,6 +5,7 @@ use super::container::Container;
 use super::ports::{Port, Protocol, places};
 use super::traefik;
 use crate::registrar::instance::{InstanceDraft, ReachedAt, ReportedState, WantedInstance};
+use crate::registrar::server_state::CONTAINER_STOPPING;
 use crate::registrar::settings::LabelSettings;
 use shoal_protocol::model::{CheckStatus, RegistrarKind};
 
@@ -90,7 +91,7 @@ fn state(container: &Container, is_stopping: bool) -> ReportedState {
     };
     let critical = |output: String| ReportedState::new(CheckStatus::Critical, output);
     match (container.state.status.as_str(), health.status.as_str()) {
-        _ if is_stopping || container.is_stopping() => critical("the container is being stopped".to_owned()),
+        _ if is_stopping || container.is_stopping() => critical(CONTAINER_STOPPING.to_owned()),
         ("paused", _) => critical("the container is paused".to_owned()),
         // Other hosts get only the first reason of a critical check, so do not send one without a result.
         (_, "starting") if output.is_empty() => critical(String::new()),

@@ -4,6 +4,7 @@ use super::annotations::port_list;
 use super::objects::{KubeService, ObjectKey, Pod, PodPort, PortProtocol, TargetPort, is_for_metrics};
 use super::plan::{PodRoute, PodRules};
 use crate::registrar::instance::{InstanceDraft, ReachedAt, ReportedState, WantedInstance};
+use crate::registrar::server_state::POD_STOPPING;
 use crate::registrar::settings::LabelSettings;
 use shoal_protocol::model::{CheckStatus, RegistrarKind};
 use std::collections::BTreeSet;
@@ -204,7 +205,7 @@ fn shortened(path: String, bytes_max: usize) -> String {
 fn readiness(pod: &Pod) -> ReportedState {
     let critical = |text: String| ReportedState::new(CheckStatus::Critical, text);
     match pod.status.conditions.iter().find(|it| it.r#type == "Ready") {
-        _ if pod.is_terminating => critical("the pod is being deleted".to_owned()),
+        _ if pod.is_terminating => critical(POD_STOPPING.to_owned()),
         Some(ready) if ready.status == "True" => ReportedState::new(CheckStatus::Passing, ""),
         Some(ready) if !ready.message.is_empty() => {
             critical(format!("the pod is not ready: {}", ready.message))
