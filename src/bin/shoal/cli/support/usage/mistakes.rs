@@ -199,6 +199,8 @@ impl<'a> TypedLine<'a> {
             self.for_command(typed)
         } else if is_port && lists("run heartbeat wait", self.name()) {
             "use `--port PORT`".to_owned()
+        } else if is_port && self.name() == "proxy" {
+            "use `--listen PORT`".to_owned()
         } else if let Some((_, advice)) = ARGUMENTS.iter().find(|(commands, _)| lists(commands, self.name()))
         {
             (*advice).to_owned()
