@@ -1,6 +1,8 @@
 //! `shoal proxy` with a real agent, on loopback. `tests/system/proxy` has the faults of hosts and links.
 
 #[cfg(target_os = "linux")]
+mod outages;
+#[cfg(target_os = "linux")]
 mod streams;
 
 use crate::support::terminal::Running;
@@ -21,13 +23,13 @@ struct Proxy {
 
 impl Proxy {
     fn start(place: &Place, agent: &Agent, flags: &[&str]) -> Self {
-        Self::start_with(shoal(), place, agent, flags)
+        Self::start_at(shoal(), 0, place, agent, flags)
     }
 
-    fn start_with(mut command: Command, place: &Place, agent: &Agent, flags: &[&str]) -> Self {
+    fn start_at(mut command: Command, port: u16, place: &Place, agent: &Agent, flags: &[&str]) -> Self {
         let log = place.path("proxy.log");
         command
-            .args(["proxy", "db", "--listen", "0", "--format", "json", "--socket"])
+            .args(["proxy", "db", "--listen", &port.to_string(), "--format", "json", "--socket"])
             .arg(agent.socket())
             .args(flags);
         let mut child =
@@ -43,15 +45,24 @@ impl Proxy {
         }
     }
 
-    fn connect(&self) -> TcpStream {
-        let stream = TcpStream::connect(self.address).unwrap();
+    fn try_connect(&self) -> Result<TcpStream, ErrorKind> {
+        let stream = TcpStream::connect_timeout(&self.address, PATIENCE).map_err(|error| error.kind())?;
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream
+        Ok(stream)
+    }
+
+    fn connect(&self) -> TcpStream {
+        self.try_connect().unwrap()
+    }
+
+    fn wait_until_refused(&self) {
+        let is_refused = || self.try_connect().err().filter(|kind| *kind == ErrorKind::ConnectionRefused);
+        poll(PATIENCE, is_refused).expect("the proxy refuses callers");
     }
 
     /// A connection to the server with this name, as soon as new ones go there.
     fn connect_to(&self, name: char) -> TcpStream {
-        poll(PATIENCE, || Some(self.connect()).filter(|stream| ask(stream) == Ok(name)))
+        poll(PATIENCE, || self.try_connect().ok().filter(|stream| ask(stream) == Ok(name)))
             .expect("the proxy forwards to it")
     }
 
@@ -163,20 +174,7 @@ fn tag_and_named_port_select_the_server_and_its_name_is_resolved() {
 }
 
 #[test]
-fn caller_waits_for_an_instance_and_is_reset_if_none_comes() {
-    let (place, agent) = start();
-    let proxy = Proxy::start(&place, &agent, &[]);
-    assert_is_reset(&proxy.connect());
-    proxy.log_with("resetting new connections: lookups return no instance");
-
-    let waiting = proxy.connect();
-    register(&agent, 'a', serve('a'), json!({}));
-
-    assert_eq!(ask(&waiting), Ok('a'));
-}
-
-#[test]
-fn connection_outlasts_a_drain_a_failing_check_a_deregistration_and_its_agent() {
+fn connection_outlasts_a_drain_a_briefly_failing_check_a_deregistration_and_its_agent() {
     let (place, agent) = start();
     register(&agent, 'a', serve('a'), json!({}));
     let proxy = Proxy::start(&place, &agent, &[]);
@@ -219,7 +217,7 @@ fn former_writer_loses_its_connections_but_not_for_a_failing_check_alone() {
         let open = [proxy.connect_to('a'), proxy.connect_to('a')];
         if paths.len() > 1 {
             agent.put("/v1/agent/check/fail/a", "");
-            poll(PATIENCE, || ask(&proxy.connect()).err()).expect("there is no writer");
+            proxy.wait_until_refused();
             assert_eq!(ask(&open[0]), Ok('a'));
         }
 
@@ -243,7 +241,7 @@ fn writer_whose_agent_has_left_keeps_its_connections_until_it_is_drained() {
     writers_agent.signal(Signal::SIGTERM);
     writers_agent.exit_code(PATIENCE);
     agent.put("/v1/shoal/drains/n2?force&service=other", "");
-    poll(PATIENCE, || ask(&proxy.connect()).err()).expect("there is no writer");
+    proxy.wait_until_refused();
     assert_eq!(ask(&open), Ok('a'));
 
     agent.put("/v1/shoal/drains/n2?force", "");
@@ -260,10 +258,10 @@ fn writer_gets_no_new_connection_while_the_agent_is_frozen() {
     let open = proxy.connect_to('a');
 
     agent.signal(Signal::SIGSTOP);
-    let refused = poll(PATIENCE, || ask(&proxy.connect()).err());
+    proxy.wait_until_refused();
     agent.signal(Signal::SIGCONT);
 
-    assert_eq!((refused, ask(&open)), (Some(ErrorKind::ConnectionReset), Ok('a')));
+    assert_eq!(ask(&open), Ok('a'));
     proxy.log_with("the writer may have changed");
     proxy.connect_to('a');
 }
@@ -279,7 +277,8 @@ fn end_of_the_proxy_is_a_reset_and_sigterm_lets_a_connection_finish() {
         proxy.process.signal(signal);
 
         if signal == Signal::SIGTERM {
-            poll(PATIENCE, || TcpStream::connect(proxy.address).err()).expect("it stops listening");
+            assert_eq!(ask(&proxy.connect()), Ok('a'));
+            proxy.wait_until_refused();
             assert_eq!(ask(&open), Ok('a'));
         }
         assert_is_reset(&open);
@@ -293,7 +292,7 @@ fn callers_beyond_the_limit_of_files_wait_and_harm_nobody() {
     register(&agent, 'a', serve('a'), json!({}));
     let mut limited = Command::new("sh");
     limited.args(["-c", r#"ulimit -n 64; exec "$0" "$@""#]).arg(shoal().get_program());
-    let proxy = Proxy::start_with(limited, &place, &agent, &[]);
+    let proxy = Proxy::start_at(limited, 0, &place, &agent, &[]);
     let first = proxy.connect_to('a');
 
     let further: Vec<_> = (0..60).map(|_| proxy.connect()).collect();
@@ -323,6 +322,20 @@ fn port_that_is_taken_or_belongs_to_a_local_instance_is_explained() {
 }
 
 #[test]
+fn successor_waits_for_the_port_of_a_stopping_proxy() {
+    let (place, agent) = start();
+    register(&agent, 'a', serve('a'), json!({}));
+    let old = Proxy::start(&place, &agent, &[]);
+    let open = old.connect_to('a');
+
+    old.process.signal(Signal::SIGTERM);
+    assert_eq!(ask(&old.connect()), Ok('a'));
+    let new = Proxy::start_at(shoal(), old.address.port(), &place, &agent, &[]);
+
+    assert_eq!((ask(&new.connect()), ask(&open)), (Ok('a'), Ok('a')));
+}
+
+#[test]
 fn unknown_cluster_is_named() {
     let (place, agent) = start();
 
@@ -341,8 +354,8 @@ fn proxy_stops_forwarding_while_a_local_instance_has_its_port() {
     register(&agent, 's', proxy.address.port(), json!({"Priority": 1}));
 
     proxy.log_with("its health check could reach another instance");
-    assert_is_reset(&proxy.connect());
-    proxy.log_with("resetting new connections: cannot forward port");
+    proxy.wait_until_refused();
+    proxy.log_with("accepting no new connections: cannot forward port");
     assert_eq!(ask(&open), Ok('a'));
     agent.put("/v1/agent/service/deregister/s", "");
     proxy.connect_to('a');

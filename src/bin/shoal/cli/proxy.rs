@@ -7,12 +7,11 @@ use super::support::service_name;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::proxy::{
-    ConnectionPlacement, ForwardingRules, ProxiedService, ProxyListener, ServiceFollower, listen_address,
+    ConnectionPlacement, ForwardingRules, ListenAddress, ProxiedService, ProxyListener, ServiceFollower,
 };
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use shoal::client::{Client, Error, LookupPurpose, RankedInstance};
 use std::io::ErrorKind;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 const PATIENCE_MAX: Duration = Duration::from_hours(24);
@@ -20,10 +19,12 @@ const PATIENCE_MAX: Duration = Duration::from_hours(24);
 /// Flags of `shoal proxy`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Each new connection goes to an instance that lookups return. An open connection is reset if its\n\
-    host is dead or hangs and another instance accepts connections, or if the single writer changes, so\n\
-    that the program reconnects; see docs/proxy.md.\n\
-    After SIGTERM, open connections get 5s to end. Ctrl-C resets them at once.\n\
+    after_help = "Each new connection goes to an instance that lookups return. While no instance accepts one, callers\n\
+    wait for 5s, and are refused after that. An open connection is reset if its server is dead, hangs or\n\
+    fails its check and another instance accepts connections, or if the single writer changes, so that\n\
+    the program reconnects; see docs/proxy.md.\n\
+    After SIGTERM, open connections get 5s to end, and new ones are served for the first 2s of that.\n\
+    Ctrl-C resets them at once.\n\
     JSON fields: service, listen.\n\
     Exit status 1: the port cannot be used, or the agent refuses the lookup."
 )]
@@ -31,9 +32,9 @@ pub(crate) struct ProxyFlags {
     /// Name of the service
     name: String,
 
-    /// Port to listen at on 127.0.0.1, or an IP address with a port
-    #[arg(long, value_name = "[ADDRESS:]PORT", value_parser = listen_address)]
-    listen: SocketAddr,
+    /// Port to listen at on 127.0.0.1 and ::1, or an IP address with a port
+    #[arg(long, value_name = "[ADDRESS:]PORT", value_parser = ListenAddress::parse)]
+    listen: ListenAddress,
 
     /// Only instances with this tag; repeat to require several tags
     #[arg(long = "tag", value_name = "TAG")]
@@ -43,7 +44,7 @@ pub(crate) struct ProxyFlags {
     #[arg(long, value_name = "NAME", value_parser = port_name)]
     port: Option<String>,
 
-    /// Wait this much longer before resetting a connection to a host that is silent or hangs, for long transactions
+    /// Wait this much longer before resetting a connection to a server that is silent, hangs or fails its check, for long transactions
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = patience)]
     patience: Duration,
 
@@ -81,8 +82,11 @@ pub(super) async fn proxy(args: ProxyFlags, output: &mut Output<'_>) -> Result<E
     let cluster = args.elsewhere.name().map(str::to_owned);
     let service = ProxiedService { name: args.name, tags: args.tags, port: args.port, cluster };
     let client = args.elsewhere.select(args.common.reader(output)?);
-    let mut follower =
-        ServiceFollower::new(client.with_purpose(LookupPurpose::Call), service.clone(), args.listen.port());
+    let mut follower = ServiceFollower::new(
+        client.with_purpose(LookupPurpose::Call),
+        service.clone(),
+        args.listen.address.port(),
+    );
     let name = &service.name;
     match follower.start().await {
         Some(Ok(())) => {
@@ -103,8 +107,9 @@ pub(super) async fn proxy(args: ProxyFlags, output: &mut Output<'_>) -> Result<E
         }
         None => output.note(format_args!("waiting for the agent to respond, so {name} has no instance yet")),
     }
-    let listener = ProxyListener::bind(args.listen).map_err(CliFailure::no)?;
-    let address = listener.address;
+    let listener =
+        ProxyListener::bind(args.listen, |warning| output.note(warning)).await.map_err(CliFailure::no)?;
+    let address = listener.addresses()[0];
     let on_start = || {
         // A proxy whose output nobody reads still forwards.
         if output.is_json() {

@@ -1,9 +1,9 @@
 //! Follows the service at the agent, with blocking queries.
 
+use super::destinations::is_of_this_host;
 use super::forwarder::{ForwarderInput, ForwarderInputs};
 use super::hangs::HungNodes;
 use super::last_writer::LastWriter;
-use super::listener::is_of_this_host;
 use super::log::ProxyLog;
 use super::routes::{ServiceRoutes, WriterRole};
 use shoal::client::{Client, Error, Query, RankedInstance};
@@ -103,10 +103,8 @@ impl ServiceFollower {
                             self.instances.len()
                         ));
                     }
-                    if self.obstacle != obstacle {
-                        log.line(
-                            self.obstacle.clone().unwrap_or_else(|| format!("forwarding to {name} again")),
-                        );
+                    if let Some(new) = self.obstacle.clone().filter(|new| Some(new) != obstacle.as_ref()) {
+                        log.line(new);
                     }
                     if has_changed {
                         sleep(COALESCE + PAUSE_PER_INSTANCE * self.instances.len() as u32).await;
@@ -122,7 +120,7 @@ impl ServiceFollower {
                         let effect = if self.routes.writer == WriterRole::NotApplicable {
                             "new connections go to the last known instances"
                         } else {
-                            "new connections are reset, because the writer may change"
+                            "new connections are refused, because the writer may change"
                         };
                         log.line(format!("cannot follow {name}, so {effect}: {error}"));
                     }
@@ -145,14 +143,14 @@ impl ServiceFollower {
                 .last_writer
                 .drained_in_absence(&self.instances, self.service.cluster.as_deref(), &self.client)
                 .await;
-            return Ok(drained.is_some_and(|peer| self.routes.note_drained(peer)));
+            return Ok(drained.is_some_and(|(peer, standing)| self.routes.note_absent(peer, standing)));
         }
         let all =
             if self.service.tags.is_empty() { selected.clone() } else { self.ask((0, wait), &[]).await?.0 };
         self.hung.update(&selected, &self.client).await;
         let routes = self.routes.next(&selected, &all, &self.hung);
         self.last_writer.update(&routes.writer, &all);
-        self.obstacle = self.find_obstacle(&routes, &all);
+        self.obstacle = self.find_obstacle(&all);
         self.routes = if let Some(obstacle) = &self.obstacle { routes.closed(obstacle) } else { routes };
         (self.index, self.instances) = (index, all);
         Ok(true)
@@ -185,14 +183,8 @@ impl ServiceFollower {
         Ok((found, index))
     }
 
-    fn find_obstacle(&self, routes: &ServiceRoutes, all: &[RankedInstance]) -> Option<String> {
+    fn find_obstacle(&self, all: &[RankedInstance]) -> Option<String> {
         let (name, port) = (&self.service.name, self.listen_port);
-        if routes.writer == WriterRole::Unknown {
-            return Some(format!(
-                "cannot forward to the single writer {name}, because the agent is older than this command ({}): upgrade and restart the agent",
-                shoal::VERSION
-            ));
-        }
         let shares_port = |ranked: &&RankedInstance| {
             let (instance, own_node) = (&ranked.instance, self.own_node.as_deref().unwrap_or_default());
             let mut ports =

@@ -1,39 +1,45 @@
 //! The loop that owns every connection. It is a plain epoll loop, because a task for each would take several times the memory.
+//!
+//! Open connections come first in each turn. New ones then get a fixed time, because one `connect` can take milliseconds.
 
-use super::dial::{ATTEMPTS_MAX, Destinations, DialedServer, PendingDial};
-use super::errands::{Errand, ErrandSender, ReplacementTest};
+use super::destinations::Destinations;
+use super::dial::{ATTEMPTS_MAX, DialedServer, PendingDial};
+use super::errands::{ErrandSender, PeerAnswer};
+use super::failover::Failovers;
 use super::link::{ByteLink, ByteLinkState, LinkEnd};
-use super::listener::ProxyListener;
+use super::listener::{PORT_KEPT_FOR, PortState, ProxyListener};
 use super::log::ProxyLog;
-use super::peers::{ProxyPeer, ProxyPeers, ReplacementState};
+use super::outage::{InstanceTestResult, OUTAGE_WAIT};
+use super::peers::ProxyPeers;
 use super::placement::{ConnectionPlacement, ConnectionPlacer};
-use super::routes::{PeerAddress, PeerStanding, ServiceRoutes};
-use super::rules::ResetCause;
+use super::routes::{PeerAddress, ServiceRoutes};
 use super::session::{ProxySession, SWEEP_EVERY};
 use super::transfer::TransferSpace;
 use mio::event::Event;
-use mio::net::TcpListener;
 use mio::{Events, Interest, Poll, Token, Waker};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use shoal::client::Endpoint;
 use shoal::host::os::sock_diag::SocketDiag;
 use slab::Slab;
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, SocketAddr};
-use std::rc::Rc;
+use std::net::IpAddr;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-const LISTENER: Token = Token(usize::MAX);
-const INPUTS: Token = Token(usize::MAX - 1);
+/// The listener's sockets have this token and the next.
+const LISTENER: Token = Token(usize::MAX - 2);
+const INPUTS: Token = Token(usize::MAX - 3);
 /// A connection has a token for its caller, and one for each attempt. The winner keeps its token.
 const TOKENS_PER_CONNECTION: usize = 1 + ATTEMPTS_MAX;
 const INTEREST: Interest = cfg_select! {
     target_os = "linux" => Interest::READABLE.add(Interest::WRITABLE).add(Interest::PRIORITY),
     _ => Interest::READABLE.add(Interest::WRITABLE),
 };
-const ACCEPTS_PER_TURN: usize = 64;
+/// The time for new connections in each turn.
+const DIALING_PER_TURN: Duration = Duration::from_millis(1);
 /// Descriptors for the agent, name servers, tests and further attempts.
 const RESERVED_FILES: u64 = 32;
 const FILES_MAX: u64 = 1 << 20;
@@ -47,13 +53,15 @@ pub(super) enum ForwarderInput {
     AgentResponded(Option<Box<ServiceRoutes>>),
     AgentFailed,
     Resolved(String, Vec<IpAddr>),
-    Tested {
+    /// With the test's number.
+    InstanceTested(u64, InstanceTestResult),
+    ReplacementTested {
         peer: PeerAddress,
         tested: Vec<Endpoint>,
         accepted: Option<Endpoint>,
-        peer_answers: bool,
+        peer_answer: PeerAnswer,
     },
-    /// Stops accepting, and resets the connections that are still open after this time.
+    /// Ends the proxy once no connection is open, and after this time at the latest.
     Stop(Duration),
 }
 
@@ -78,96 +86,70 @@ enum ProxyConnection {
 /// What the operator has chosen.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ForwardingRules {
-    /// Lengthens the waits for a peer that is silent or hangs.
+    /// Lengthens the waits for a peer that is silent, hangs or fails its check.
     pub(crate) patience: Duration,
     /// `None` lets the instance's port decide.
     pub(crate) placement: Option<ConnectionPlacement>,
 }
 
-/// All that the forwarding thread needs.
-pub(super) struct Forwarder {
-    poll: Poll,
-    listener: ProxyListener,
-    inputs: mpsc::Receiver<ForwarderInput>,
-    routes: ServiceRoutes,
-    rules: ForwardingRules,
-    errands: ErrandSender,
-    log: ProxyLog,
+#[derive(Debug, Clone, Copy)]
+struct StopDeadlines {
+    port: Instant,
+    connections: Instant,
 }
 
-struct ForwardingLoop {
+struct Forwarder {
     poll: Poll,
-    /// `None` once the proxy is stopping.
-    listener: Option<TcpListener>,
-    has_waiting_callers: bool,
+    listener: ProxyListener,
+    /// False after an error that needs time to pass.
+    can_accept: bool,
     connections: Slab<ProxyConnection>,
     connections_max: usize,
     /// Those that need another turn, and those whose numbers can be freed.
     busy: Vec<usize>,
     closed: Vec<usize>,
+    /// The dials that may have an attempt to start.
+    due_dials: VecDeque<usize>,
     destinations: Destinations,
     peers: ProxyPeers,
+    failovers: Failovers,
     space: TransferSpace,
     /// `None` where the kernel does not say what a peer has acknowledged.
     diag: Option<SocketDiag>,
-    patience: Duration,
-    errands: ErrandSender,
     log: ProxyLog,
     complained_at: Option<Instant>,
+    outage_report: OutageReport,
     next_sweep: Instant,
-    stop_at: Option<Instant>,
+    stop: Option<StopDeadlines>,
 }
 
-impl Forwarder {
-    pub(super) fn new(
-        mut listener: ProxyListener,
-        routes: ServiceRoutes,
-        rules: ForwardingRules,
-        errands: ErrandSender,
-        log: ProxyLog,
-    ) -> io::Result<(Self, ForwarderInputs)> {
-        let (poll, (sender, inputs)) = (Poll::new()?, mpsc::channel());
-        poll.registry().register(&mut listener.socket, LISTENER, Interest::READABLE)?;
-        let waker = Arc::new(Waker::new(poll.registry(), INPUTS)?);
-        Ok((Self { poll, listener, inputs, routes, rules, errands, log }, ForwarderInputs(sender, waker)))
-    }
+/// What the log has said about the current outage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum OutageReport {
+    Nothing,
+    /// The command has explained why the proxy starts without an instance.
+    AtStart,
+    Logged,
+}
 
-    /// Returns once the proxy has stopped.
-    pub(super) fn run(self) -> io::Result<()> {
-        let Self { poll, listener, inputs, routes, rules, errands, log } = self;
-        let (now, diag) = (Instant::now(), SocketDiag::open());
-        if let Err(error) = &diag {
-            log.line(format!(
-                "cannot ask the kernel about connections, so those to a silent host are not reset: {error}"
-            ));
-        }
-        let forwarding = ForwardingLoop {
-            poll,
-            listener: Some(listener.socket),
-            has_waiting_callers: false,
-            connections: Slab::new(),
-            connections_max: connections_max()?,
-            busy: Vec::new(),
-            closed: Vec::new(),
-            destinations: Destinations::new(
-                routes,
-                ConnectionPlacer::new(rules.placement),
-                listener.address,
-                errands.clone(),
-                now,
-            ),
-            peers: ProxyPeers::default(),
-            space: TransferSpace::new(),
-            diag: diag.ok(),
-            patience: rules.patience,
-            errands,
-            log,
-            complained_at: None,
-            next_sweep: now,
-            stop_at: None,
-        };
-        forwarding.run(&inputs)
-    }
+/// Starts the forwarding thread. The port is in its first state when this returns. The receiver gets the thread's result.
+pub(super) fn start(
+    listener: ProxyListener,
+    routes: ServiceRoutes,
+    rules: ForwardingRules,
+    errands: ErrandSender,
+    log: ProxyLog,
+) -> io::Result<(ForwarderInputs, oneshot::Receiver<io::Result<()>>)> {
+    let (poll, (sender, inputs)) = (Poll::new()?, mpsc::channel());
+    let waker = Arc::new(Waker::new(poll.registry(), INPUTS)?);
+    let mut listener = listener;
+    let state = if routes.candidates.is_empty() { PortState::Waiting } else { PortState::Open };
+    listener.set_state(state).map_err(io::Error::other)?;
+    listener.register(poll.registry(), LISTENER)?;
+    let (ended, result) = oneshot::channel();
+    let run = move || Forwarder::new(poll, listener, routes, rules, errands, log)?.run(&inputs);
+    std::thread::Builder::new().name("shoal-forward".to_owned()).spawn(move || ended.send(run()))?;
+    Ok((ForwarderInputs(sender, waker), result))
 }
 
 /// Raises the limit of open files. Further callers wait in the listener's queue, so that an accepted one can reach a server.
@@ -179,85 +161,209 @@ fn connections_max() -> io::Result<usize> {
     Ok((files.min(FILES_MAX).saturating_sub(RESERVED_FILES) / 2).max(1) as usize)
 }
 
-impl ForwardingLoop {
+impl Forwarder {
+    fn new(
+        poll: Poll,
+        listener: ProxyListener,
+        routes: ServiceRoutes,
+        rules: ForwardingRules,
+        errands: ErrandSender,
+        log: ProxyLog,
+    ) -> io::Result<Self> {
+        let (now, own, diag) = (Instant::now(), listener.addresses(), SocketDiag::open());
+        // gVisor lacks this socket, and its versions before 2024 corrupt spliced bytes.
+        let space = TransferSpace::new(diag.is_ok());
+        let diag = diag.and_then(|diag| diag.check_tcp(own[0]).map(|()| diag));
+        if let Err(error) = &diag {
+            log.line(format!(
+                "cannot ask the kernel about connections, so those to a silent host end only after 15 minutes: {error}"
+            ));
+        }
+        let outage_report =
+            if routes.candidates.is_empty() { OutageReport::AtStart } else { OutageReport::Nothing };
+        Ok(Self {
+            poll,
+            listener,
+            can_accept: true,
+            connections: Slab::new(),
+            connections_max: connections_max()?,
+            busy: Vec::new(),
+            closed: Vec::new(),
+            due_dials: VecDeque::new(),
+            destinations: Destinations::new(
+                routes,
+                ConnectionPlacer::new(rules.placement),
+                own,
+                errands.clone(),
+                now,
+            ),
+            peers: ProxyPeers::default(),
+            failovers: Failovers { patience: rules.patience, errands, log: log.clone() },
+            space,
+            diag: diag.ok(),
+            log,
+            complained_at: None,
+            outage_report,
+            next_sweep: now,
+            stop: None,
+        })
+    }
+
+    /// Returns once the proxy has stopped.
     fn run(mut self, inputs: &mpsc::Receiver<ForwarderInput>) -> io::Result<()> {
         let (mut events, mut now) = (Events::with_capacity(1_024), Instant::now());
-        let mut can_accept = true;
-        while self.stop_at.is_none_or(|at| now < at && !self.connections.is_empty()) {
-            let has_room = self.connections.len() < self.connections_max;
-            let timeout = if !self.busy.is_empty() || (self.has_waiting_callers && can_accept && has_room) {
-                Some(Duration::ZERO)
-            } else {
-                (!self.connections.is_empty() || self.has_waiting_callers).then(|| self.next_sweep - now)
-            };
+        loop {
+            self.update_port(now);
+            if self.stop.is_some_and(|stop| now >= stop.connections || self.connections.is_empty()) {
+                return Ok(());
+            }
+            let timeout = self.next_turn(now).map(|at| at - now);
             match self.poll.poll(&mut events, timeout) {
                 Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
                 Ok(()) | Err(_) => now = Instant::now(),
             }
-            // A new verdict comes first, so that no further byte reaches a former writer.
             if events.iter().any(|event| event.token() == INPUTS) {
                 inputs.try_iter().for_each(|input| self.handle_input(input, now));
+                // A new verdict comes first, so that no further byte reaches a former writer.
+                self.sweep_if_due(now);
             }
             let busy = std::mem::take(&mut self.busy);
             for event in &events {
                 match event.token() {
-                    LISTENER => self.has_waiting_callers = true,
                     INPUTS => {}
+                    Token(token) if token >= LISTENER.0 => self.listener.note_event(token - LISTENER.0),
                     Token(token) => self.handle_event(token, event, now),
                 }
             }
             busy.into_iter().for_each(|number| self.pump(number, now));
-            if now >= self.next_sweep {
-                self.sweep(now);
-                can_accept = true;
-            }
-            self.closed.drain(..).for_each(|number| drop(self.connections.remove(number)));
-            if self.has_waiting_callers && can_accept {
-                can_accept = self.accept(now);
-            }
+            self.sweep_if_due(now);
+            self.free_closed();
+            now = self.serve_new_connections(now);
         }
-        Ok(())
     }
 
-    /// Returns false after an error that needs time to pass.
-    fn accept(&mut self, now: Instant) -> bool {
-        for _ in 0..ACCEPTS_PER_TURN {
-            if self.connections.len() >= self.connections_max {
-                let count = self.connections_max;
-                self.complain(now, || {
-                    format!(
-                        "{count} connections are open, so further ones wait: raise the limit of open files"
-                    )
-                });
+    /// `None` if only an event can bring work.
+    fn next_turn(&self, now: Instant) -> Option<Instant> {
+        if !self.busy.is_empty() || !self.due_dials.is_empty() || self.has_acceptable_caller() {
+            return Some(now);
+        }
+        let is_port_pending = self.listener.has_callers() || self.listener.state().is_none();
+        if !self.connections.is_empty() || is_port_pending || self.destinations.outage.needs_time(now) {
+            return Some(self.next_sweep);
+        }
+        self.destinations.writer_known_until().filter(|until| *until > now)
+    }
+
+    /// Makes the port follow the service's outages, and closes it for a stop.
+    fn update_port(&mut self, now: Instant) {
+        if self.listener.is_closed() {
+            return;
+        }
+        self.destinations.watch_for_outage(now);
+        self.report_outage(now);
+        let wanted = self.destinations.outage.port_state(now);
+        if self
+            .stop
+            .is_some_and(|stop| now >= stop.port || self.connections.is_empty() || wanted != PortState::Open)
+        {
+            // A caller that arrives from now on repeats its SYN, which a successor can answer.
+            self.set_port_state(PortState::Waiting, now);
+            self.accept_queued_callers(now);
+            self.listener.close();
+        } else if self.listener.state() != Some(wanted) {
+            self.set_port_state(wanted, now);
+            // The callers that were accepted earlier must not wait for a timer.
+            self.next_sweep = now;
+        }
+    }
+
+    fn set_port_state(&mut self, state: PortState, now: Instant) {
+        self.accept_queued_callers(now);
+        if let Err(why) = self.listener.set_state(state) {
+            self.complain(now, || why);
+        }
+    }
+
+    /// Logs an outage that callers' waiting no longer hides, and its end.
+    fn report_outage(&mut self, now: Instant) {
+        let to = &self.destinations;
+        match (to.outage.since(), self.outage_report) {
+            (None, OutageReport::AtStart | OutageReport::Logged) => {
+                self.outage_report = OutageReport::Nothing;
+                self.log.line("an instance accepts connections, so callers are served".to_owned());
+            }
+            (Some(since), OutageReport::Nothing | OutageReport::AtStart) if now >= since + OUTAGE_WAIT => {
+                self.outage_report = OutageReport::Logged;
+                let why = to.outage.last_failure().unwrap_or_else(|| to.why_empty(now));
+                self.log.line(format!("accepting no new connections: {why}"));
+            }
+            (None, OutageReport::Nothing) | (Some(_), _) => {}
+        }
+    }
+
+    /// Accepts and dials in turn, until nothing is left or the turn's time is up. Returns the time after that.
+    fn serve_new_connections(&mut self, mut now: Instant) -> Instant {
+        let mut deadline = None;
+        while !self.due_dials.is_empty() || self.listener.has_callers() {
+            now = Instant::now();
+            if now >= *deadline.get_or_insert(now + DIALING_PER_TURN) {
                 break;
             }
-            let accepted =
-                self.listener.as_ref().map_or_else(|| Err(ErrorKind::WouldBlock.into()), TcpListener::accept);
-            let token = Token(self.connections.vacant_key() * TOKENS_PER_CONNECTION);
-            let registered = |(mut stream, _)| {
-                self.poll.registry().register(&mut stream, token, INTEREST).map(|()| stream)
-            };
-            match accepted.and_then(registered) {
-                Ok(stream) => {
-                    if self.connections.is_empty() {
-                        self.destinations.placer.note_idle();
-                    }
-                    let dial = Box::new(PendingDial::new(LinkEnd::new(stream), now));
-                    let number = self.connections.insert(ProxyConnection::Dialing(dial));
-                    self.advance(number, now);
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    self.has_waiting_callers = false;
-                    break;
-                }
-                Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
-                Err(error) => {
-                    self.complain(now, || format!("cannot accept a connection: {error}"));
-                    return false;
-                }
+            let due = self.due_dials.pop_front();
+            if let Some(number) = due {
+                self.advance(number, now);
+            }
+            match self.accept(now) {
+                Some(number) => self.advance(number, now),
+                None if due.is_none() => break,
+                None => {}
             }
         }
-        true
+        self.free_closed();
+        now
+    }
+
+    fn has_acceptable_caller(&self) -> bool {
+        self.listener.has_callers() && self.can_accept && self.connections.len() < self.connections_max
+    }
+
+    /// These callers have completed their handshakes, so they may have written already.
+    fn accept_queued_callers(&mut self, now: Instant) {
+        self.listener.expect_callers();
+        while let Some(number) = self.accept(now) {
+            self.queue_dial(number);
+        }
+    }
+
+    /// Returns the number of the new connection.
+    fn accept(&mut self, now: Instant) -> Option<usize> {
+        if !self.listener.has_callers() || !self.can_accept {
+            return None;
+        }
+        if self.connections.len() >= self.connections_max {
+            let count = self.connections_max;
+            self.complain(now, || {
+                format!("{count} connections are open, so further ones wait: raise the limit of open files")
+            });
+            return None;
+        }
+        let token = Token(self.connections.vacant_key() * TOKENS_PER_CONNECTION);
+        let registered =
+            |mut stream| self.poll.registry().register(&mut stream, token, INTEREST).map(|()| stream);
+        match self.listener.accept().transpose()?.and_then(registered) {
+            Ok(stream) => {
+                if self.connections.is_empty() {
+                    self.destinations.placer.note_idle();
+                }
+                let dial = Box::new(PendingDial::new(LinkEnd::new(stream), now));
+                Some(self.connections.insert(ProxyConnection::Dialing(dial)))
+            }
+            Err(error) => {
+                self.can_accept = false;
+                self.complain(now, || format!("cannot accept a connection: {error}"));
+                None
+            }
+        }
     }
 
     fn handle_event(&mut self, token: usize, event: &Event, now: Instant) {
@@ -269,14 +375,16 @@ impl ForwardingLoop {
                 session.link.server.note_event(event);
             }
             (Some(ProxyConnection::Dialing(dial)), None) => {
-                if !dial.note_caller_event(event, now) {
+                if !dial.caller.note_event(event, now) {
                     self.close(number);
+                } else if dial.caller.has_given_up() {
+                    self.queue_dial(number);
                 }
             }
             (Some(ProxyConnection::Dialing(dial)), Some(attempt)) => {
-                match dial.note_attempt_event(attempt, event, &self.destinations, now) {
+                match dial.note_attempt_event(attempt, event, &mut self.destinations, now) {
                     Some(server) => self.open(number, attempt, server, now),
-                    None => self.advance(number, now),
+                    None => self.queue_dial(number),
                 }
             }
             (Some(ProxyConnection::Open(..) | ProxyConnection::Closed) | None, _) => {}
@@ -284,14 +392,27 @@ impl ForwardingLoop {
         self.pump(number, now);
     }
 
+    fn queue_dial(&mut self, number: usize) {
+        if let Some(ProxyConnection::Dialing(dial)) = self.connections.get_mut(number)
+            && !std::mem::replace(&mut dial.is_queued, true)
+        {
+            self.due_dials.push_back(number);
+        }
+    }
+
     fn advance(&mut self, number: usize, now: Instant) {
-        let ProxyConnection::Dialing(dial) = &mut self.connections[number] else { return };
+        let Some(ProxyConnection::Dialing(dial)) = self.connections.get_mut(number) else { return };
+        dial.is_queued = false;
         let token = |attempt: usize| Token(number * TOKENS_PER_CONNECTION + 1 + attempt);
         let register =
             |stream: &mut _, attempt| self.poll.registry().register(stream, token(attempt), INTEREST);
-        if let Err(why) = dial.advance(&mut self.destinations, &register, now) {
-            self.close(number);
-            self.complain(now, || format!("resetting new connections: {why}"));
+        match dial.advance(&mut self.destinations, &register, self.diag.as_ref(), now) {
+            Ok(true) => self.queue_dial(number),
+            Ok(false) => {}
+            Err(why) => {
+                self.close(number);
+                self.complain(now, || format!("resetting new connections: {why}"));
+            }
         }
     }
 
@@ -301,14 +422,20 @@ impl ForwardingLoop {
             return;
         };
         let peer = self.peers.share(server.endpoint, &self.destinations.routes, now);
-        let link = ByteLink { caller: dial.caller, server: server.end };
+        let link = ByteLink { caller: dial.caller.end, server: server.end };
         *connection =
             ProxyConnection::Open(Box::new(ProxySession::new(link, peer, server.addresses, now)), attempt);
     }
 
     fn pump(&mut self, number: usize, now: Instant) {
         let Some(ProxyConnection::Open(session, _)) = self.connections.get_mut(number) else { return };
-        match session.link.pump(&mut self.space) {
+        let had_lost_reader = session.link.has_lost_its_reader();
+        let state = session.link.pump(&mut self.space);
+        if !had_lost_reader && session.link.has_lost_its_reader() {
+            // Such a caller reconnects and writes without waiting for a response, so it must not be the one that finds an outage.
+            self.destinations.outage.note_doubt();
+        }
+        match state {
             ByteLinkState::Busy if !self.busy.contains(&number) => return self.busy.push(number),
             ByteLinkState::Draining if session.is_drained(self.diag.as_ref(), now) => {}
             ByteLinkState::Ended => {}
@@ -316,7 +443,7 @@ impl ForwardingLoop {
         }
         // The reset that the caller's own has caused may be lost like any other.
         if session.link.caller.is_broken && session.silence.has_begun() {
-            self.errands.send(session.as_errand()).ok();
+            self.failovers.errands.send(session.as_errand()).ok();
         }
         self.close(number);
     }
@@ -324,6 +451,10 @@ impl ForwardingLoop {
     fn close(&mut self, number: usize) {
         self.connections[number] = ProxyConnection::Closed;
         self.closed.push(number);
+    }
+
+    fn free_closed(&mut self) {
+        self.closed.drain(..).for_each(|number| drop(self.connections.remove(number)));
     }
 
     fn handle_input(&mut self, input: ForwarderInput, now: Instant) {
@@ -338,107 +469,57 @@ impl ForwardingLoop {
                 return self.peers.edit_verdicts(|_, verdict| verdict.note_agent_failure());
             }
             ForwarderInput::Resolved(name, addresses) => {
-                self.destinations.set_addresses(name, addresses, now)
+                self.destinations.addresses.note_resolved(name, addresses, now);
             }
-            ForwarderInput::Tested { peer, tested, accepted, peer_answers } => {
+            ForwarderInput::InstanceTested(number, result) => {
+                return self.destinations.note_test(number, result, now);
+            }
+            ForwarderInput::ReplacementTested { peer, tested, accepted, peer_answer } => {
                 let balancer = &self.destinations.routes.balancer;
                 match &accepted {
                     Some(endpoint) => balancer.note_recovery(endpoint),
                     None => tested.iter().for_each(|endpoint| balancer.note_failure(endpoint)),
                 }
                 if let Some(peer) = self.peers.get(&peer) {
-                    peer.end_test(accepted.as_ref().map(PeerAddress::of), peer_answers, now);
+                    peer.end_test(accepted.as_ref().map(PeerAddress::of), peer_answer, now);
                 }
             }
-            ForwarderInput::Stop(wait) => (self.listener, self.stop_at) = (None, Some(now + wait)),
+            ForwarderInput::Stop(wait) => {
+                self.stop =
+                    Some(StopDeadlines { port: now + wait.min(PORT_KEPT_FOR), connections: now + wait });
+            }
         }
-        self.sweep(now);
+        self.next_sweep = now;
     }
 
     /// Does all that time or a new verdict can make due.
-    fn sweep(&mut self, now: Instant) {
-        self.next_sweep = now + SWEEP_EVERY;
+    fn sweep_if_due(&mut self, now: Instant) {
+        if now < self.next_sweep {
+            return;
+        }
+        (self.next_sweep, self.can_accept) = (now + SWEEP_EVERY, true);
         let (mut dialing, mut draining, mut doomed) = (Vec::new(), Vec::new(), Vec::new());
         for (number, connection) in &mut self.connections {
             match connection {
                 ProxyConnection::Dialing(_) => dialing.push(number),
-                ProxyConnection::Open(session, _) if session.link.server.is_broken => draining.push(number),
+                ProxyConnection::Open(session, _) if session.link.server.is_broken => {
+                    session.ignore_caller(false);
+                    draining.push(number);
+                }
                 ProxyConnection::Open(session, _) => {
                     draining.extend(session.link.caller.is_broken.then_some(number));
                     session.watch_peer(self.diag.as_ref(), now);
-                    let cause = session.peer.reset_cause(&session.silence, number, self.patience, now);
-                    doomed.extend(cause.map(|cause| (number, cause)));
+                    if self.failovers.ends(session, number, &mut self.destinations, now) {
+                        doomed.push(number);
+                    }
                 }
                 ProxyConnection::Closed => {}
             }
         }
-        doomed.into_iter().for_each(|(number, cause)| self.reset(number, cause, now));
+        doomed.into_iter().for_each(|number| self.close(number));
         draining.into_iter().for_each(|number| self.pump(number, now));
-        dialing.into_iter().for_each(|number| self.advance(number, now));
+        dialing.into_iter().for_each(|number| self.queue_dial(number));
         self.peers.forget_unused();
-    }
-
-    /// Resets a connection, unless it needs a replacement that is not found yet.
-    fn reset(&mut self, number: usize, cause: ResetCause, now: Instant) {
-        let ProxyConnection::Open(session, _) = &self.connections[number] else { return };
-        let (peer, errand) = (Rc::clone(&session.peer), session.as_errand());
-        let (server, proven_at) = (session.server(), now - session.silence.age_of_proof());
-        let mut replacement = String::new();
-        if cause.needs_replacement() {
-            match peer.replacement(now) {
-                ReplacementState::Found(_)
-                    if cause.rests_on_silence() && peer.has_returned_since(proven_at) =>
-                {
-                    return;
-                }
-                ReplacementState::Found(found) => replacement = format!("; {found} takes over"),
-                ReplacementState::NeedsTest { has_failed } => {
-                    return self.test_replacements(&peer, server, has_failed, now);
-                }
-                ReplacementState::NotYet => return,
-            }
-        }
-        self.close(number);
-        if cause == ResetCause::Silent {
-            self.destinations.routes.balancer.note_failure(&peer.endpoint);
-            self.destinations.placer.release(&peer.address);
-        }
-        if cause != ResetCause::Standby {
-            self.errands.send(errand).ok();
-        }
-        if peer.note_reset(cause, now) {
-            let (address, node, why) = (&peer.address, &peer.endpoint.node, cause.describe(self.patience));
-            self.log.line(format!(
-                "resetting the connections to {address} on {node}, because {why}{replacement}"
-            ));
-        }
-    }
-
-    /// Tests where a new connection would go if the peer did not accept it.
-    fn test_replacements(&mut self, peer: &ProxyPeer, server: SocketAddr, has_failed: bool, now: Instant) {
-        let (mut tried, mut candidates) = (vec![peer.endpoint.clone()], Vec::new());
-        while tried.len() <= ATTEMPTS_MAX
-            && let Some(endpoint) = self.destinations.choose(&tried, now)
-            && !tried.iter().any(|other| PeerAddress::of(other) == PeerAddress::of(&endpoint))
-        {
-            if self.destinations.routes.standing_of(&PeerAddress::of(&endpoint)) != PeerStanding::Hung
-                && let Some(Ok(addresses)) = self.destinations.addresses_of(&endpoint, now)
-            {
-                candidates.extend(addresses.into_iter().map(|address| (endpoint.clone(), address)));
-            }
-            tried.push(endpoint);
-        }
-        if !candidates.is_empty() {
-            peer.begin_test();
-            self.errands
-                .send(Errand::TestReplacement(ReplacementTest {
-                    peer: peer.address.clone(),
-                    server,
-                    candidates,
-                    has_failed,
-                }))
-                .ok();
-        }
     }
 
     fn complain(&mut self, now: Instant, line: impl FnOnce() -> String) {

@@ -4,7 +4,7 @@
 //! show that drain, although the server may still commit writes on its open connections. A linked cluster's drains cannot be seen at
 //! all, so its writer counts as drained as soon as it has left.
 
-use super::routes::{PeerAddress, WriterRole};
+use super::routes::{PeerAddress, PeerStanding, WriterRole};
 use shoal::client::{Client, RankedInstance};
 use shoal_types::Usability;
 use shoal_types::api::DrainReport;
@@ -17,20 +17,20 @@ impl LastWriter {
     pub(super) fn update(&mut self, role: &WriterRole, all: &[RankedInstance]) {
         match role {
             WriterRole::HeldBy(_) => {
-                self.0 = all.iter().find(|ranked| ranked.verdict == Some(Usability::Usable)).cloned();
+                self.0 = all.iter().find(|ranked| ranked.verdict == Usability::Usable).cloned();
             }
             WriterRole::NotApplicable => self.0 = None,
-            WriterRole::Vacant | WriterRole::Conflict | WriterRole::Unknown => {}
+            WriterRole::Vacant | WriterRole::Conflict => {}
         }
     }
 
-    /// Its address, if `all` has no instance there and a remote drain names it. `cluster` is where the service is looked up.
+    /// Its address and standing, if `all` has no instance there and it counts as drained. `cluster` is where the service is looked up.
     pub(super) async fn drained_in_absence(
         &self,
         all: &[RankedInstance],
         cluster: Option<&str>,
         client: &Client,
-    ) -> Option<PeerAddress> {
+    ) -> Option<(PeerAddress, PeerStanding)> {
         let writer = self.0.as_ref()?;
         let (peer, service) = (PeerAddress::of_instance(writer), &writer.instance.service);
         if all.iter().any(|ranked| PeerAddress::of_instance(ranked) == peer) {
@@ -39,7 +39,7 @@ impl LastWriter {
         if let Some(cluster) = cluster
             && !client.status().await.ok()?.cluster?.eq_ignore_ascii_case(cluster)
         {
-            return Some(peer);
+            return Some((peer, PeerStanding::Unlinked));
         }
         let (drains, _) = client.get_with_index::<Vec<DrainReport>>("/v1/shoal/drains").await.ok()?;
         let names_writer = |drain: &DrainReport| {
@@ -47,6 +47,6 @@ impl LastWriter {
             drain.node.eq_ignore_ascii_case(&writer.instance.node.name)
                 && drain.service.as_deref().is_none_or(names_instance)
         };
-        drains.iter().any(names_writer).then_some(peer)
+        drains.iter().any(names_writer).then_some((peer, PeerStanding::Drained))
     }
 }

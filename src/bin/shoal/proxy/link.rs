@@ -13,23 +13,13 @@ use super::transfer::TransferSpace;
 use mio::event::Event;
 use mio::net::TcpStream;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use socket2::{SockRef, Socket};
+use socket2::SockRef;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::Shutdown;
 use std::os::fd::AsFd as _;
-use std::time::Duration;
 
 /// The reads of one direction before other connections get their turn.
 const READS_PER_TURN: usize = 4;
-
-/// Sets the options of both sockets of a link.
-pub(super) fn prepare(socket: &Socket) -> io::Result<()> {
-    // The programs at both ends have already decided what to send together.
-    socket.set_tcp_nodelay(true)?;
-    // Otherwise a read skips an urgent byte.
-    socket.set_out_of_band_inline(true)?;
-    socket.set_linger(Some(Duration::ZERO))
-}
 
 /// One of a link's two sockets.
 #[derive(Debug)]
@@ -55,6 +45,7 @@ pub(super) struct LinkEnd {
     pub(super) is_broken: bool,
     /// Bytes were written to it, and none were read since.
     pub(super) is_awaited: bool,
+    has_sent_bytes: bool,
 }
 
 impl LinkEnd {
@@ -72,6 +63,7 @@ impl LinkEnd {
             is_shut: false,
             is_broken: false,
             is_awaited: false,
+            has_sent_bytes: false,
         }
     }
 
@@ -187,6 +179,11 @@ impl ByteLink {
         }
     }
 
+    /// Whether the server has ended the connection first, and has never sent a byte.
+    pub(super) const fn has_lost_its_reader(&self) -> bool {
+        self.server.is_exhausted && !self.server.has_sent_bytes && !self.caller.has_ended()
+    }
+
     /// While the link is draining: the end that is gone, and the other.
     const fn gone_and_left(&self) -> (&LinkEnd, &LinkEnd) {
         if self.server.is_broken { (&self.server, &self.caller) } else { (&self.caller, &self.server) }
@@ -245,7 +242,7 @@ fn pump(from: &mut LinkEnd, to: &mut LinkEnd, space: &mut TransferSpace) -> bool
         };
         from.is_readable = is_spliced || count == space.buffer.len() || from.needs_full_read;
         from.is_spliced = space.splices_after(count);
-        from.is_awaited = false;
+        (from.is_awaited, from.has_sent_bytes) = (false, true);
         let rest = if is_spliced {
             let (result, rest) = space.empty_pipe(&to.stream, count);
             to.note_write(result);

@@ -1,10 +1,18 @@
-//! The proxy's port, and the addresses that must not be reached through it.
+//! The proxy's port.
+//!
+//! The kernel completes a handshake before the proxy hears of it, and the caller then believes that a server has its bytes. So
+//! during an outage the port itself makes callers wait, or refuses them ([`PortState`]). It stays bound throughout, because another
+//! user could otherwise take it, and receive the callers' passwords.
 
+use super::sockets::{drop_packets, nonblocking_socket, prepare};
+use mio::net::{TcpListener, TcpStream};
+use mio::{Interest, Registry, Token};
 use shoal::host::os::tcp_port_holder;
-use socket2::{Domain, Socket, TcpKeepalive, Type};
+use socket2::{SockRef, TcpKeepalive};
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// A caller that has closed its socket looks like one that only waits for the rest of a response, until a probe gets a reset. One on
 /// another host may also vanish. That takes two hours to count, as with a server's usual keepalive.
@@ -12,78 +20,230 @@ const CALLER_PROBES: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(60))
     .with_interval(Duration::from_secs(60))
     .with_retries(127);
+/// A stopping proxy keeps its port for this long.
+pub(super) const PORT_KEPT_FOR: Duration = Duration::from_secs(2);
+/// A new proxy waits a little longer than that for its predecessor's port.
+const BIND_WITHIN: Duration = Duration::from_millis(2_500);
+const BIND_PAUSE: Duration = Duration::from_millis(20);
 
-/// A socket that accepts callers.
-#[derive(Debug)]
-pub(crate) struct ProxyListener {
-    pub(super) socket: mio::net::TcpListener,
+/// The value of `--listen`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ListenAddress {
     pub(crate) address: SocketAddr,
+    /// Programs that dial `localhost` try `::1` first.
+    includes_ipv6_loopback: bool,
 }
 
-/// Parses `--listen`.
-pub(crate) fn listen_address(text: &str) -> Result<SocketAddr, &'static str> {
-    let port = text.trim_prefix("localhost:").parse::<u16>();
-    let address = port.map(|port| (Ipv4Addr::LOCALHOST, port).into()).or_else(|_| text.parse());
-    address.map_err(|_| "expected a port such as 16379, or an IP address with a port, such as 172.17.0.1:16379 or [::1]:16379")
+impl ListenAddress {
+    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
+        if let Ok(port) = text.trim_prefix("localhost:").parse::<u16>() {
+            return Ok(Self { address: (Ipv4Addr::LOCALHOST, port).into(), includes_ipv6_loopback: true });
+        }
+        let address = text.parse().map_err(
+            |_| "expected a port such as 16379, or an IP address with a port, such as 172.17.0.1:16379 or [::1]:16379",
+        )?;
+        Ok(Self { address, includes_ipv6_loopback: false })
+    }
+}
+
+/// What happens to a new caller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PortState {
+    Open,
+    /// Its SYN is dropped, so its kernel repeats that about every second. A kernel that cannot drop it refuses instead.
+    Waiting,
+    Refusing,
+}
+
+/// The sockets that accept callers.
+#[derive(Debug)]
+pub(crate) struct ProxyListener {
+    /// The first has the address that the proxy reports. There is none once the port is closed.
+    sockets: Vec<PortSocket>,
+    /// `None` before the first [`Self::set_state`].
+    state: Option<PortState>,
+    /// The sockets take turns, so that neither starves the other's callers.
+    turn: usize,
+}
+
+#[derive(Debug)]
+struct PortSocket {
+    socket: TcpListener,
+    address: SocketAddr,
+    is_listening: bool,
+    has_callers: bool,
+    has_ever_dropped_packets: bool,
 }
 
 impl ProxyListener {
-    /// The error says what to do.
-    pub(crate) fn bind(address: SocketAddr) -> Result<Self, String> {
-        Self::open(address).map_err(|error| {
-            let (ip, port) = (address.ip(), address.port());
-            let cause = match error.kind() {
-                ErrorKind::AddrInUse => {
-                    format!(
-                        "{} has that port; stop it, or choose another port with --listen",
-                        tcp_port_holder(port)
-                    )
+    /// Takes the port, but accepts nobody yet. The error says what to do. `warn` is called if only `::1` cannot be used.
+    pub(crate) async fn bind(wanted: ListenAddress, warn: impl FnOnce(String)) -> Result<Self, String> {
+        let deadline = Instant::now() + BIND_WITHIN;
+        let first = loop {
+            match PortSocket::bind(wanted.address) {
+                Err(error) if error.kind() == ErrorKind::AddrInUse && Instant::now() < deadline => {
+                    sleep(BIND_PAUSE).await;
                 }
-                ErrorKind::PermissionDenied if port < 1024 => {
-                    "only root may use a port below 1024; choose a higher one with --listen".to_owned()
-                }
-                ErrorKind::AddrNotAvailable => format!("{ip} is not an address of this host"),
-                _ => error.to_string(),
-            };
-            format!("cannot listen on {address}: {cause}")
-        })
+                result => break result.map_err(|error| explain(wanted.address, &error))?,
+            }
+        };
+        let second = SocketAddr::from((Ipv6Addr::LOCALHOST, first.address.port()));
+        let mut sockets = vec![first];
+        if wanted.includes_ipv6_loopback {
+            match PortSocket::bind(second) {
+                Ok(socket) => sockets.push(socket),
+                Err(error) if error.kind() == ErrorKind::AddrInUse => warn(format!(
+                    "{}. Until then, programs that dial localhost may reach that process instead of this proxy",
+                    explain(second, &error)
+                )),
+                // The host has no IPv6.
+                Err(_) => {}
+            }
+        }
+        Ok(Self { sockets, state: None, turn: 0 })
     }
 
-    fn open(address: SocketAddr) -> io::Result<Self> {
-        let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
+        self.sockets.iter().map(|port| port.address).collect()
+    }
+
+    /// The sockets get `first` and the token after it.
+    pub(super) fn register(&mut self, registry: &Registry, first: Token) -> io::Result<()> {
+        for (port, token) in self.sockets.iter_mut().zip(first.0..) {
+            registry.register(&mut port.socket, Token(token), Interest::READABLE)?;
+        }
+        Ok(())
+    }
+
+    /// Takes the event of the socket with this position.
+    pub(super) fn note_event(&mut self, position: usize) {
+        if let Some(port) = self.sockets.get_mut(position) {
+            port.has_callers = port.is_listening;
+        }
+    }
+
+    /// Makes [`Self::accept`] look at each queue, also before its event has arrived.
+    pub(super) fn expect_callers(&mut self) {
+        (0..self.sockets.len()).for_each(|position| self.note_event(position));
+    }
+
+    pub(super) fn has_callers(&self) -> bool {
+        self.sockets.iter().any(|port| port.has_callers)
+    }
+
+    /// `None` if no caller is queued.
+    pub(super) fn accept(&mut self) -> io::Result<Option<TcpStream>> {
+        while self.has_callers() {
+            self.turn = (self.turn + 1) % self.sockets.len();
+            if let Some(stream) = self.sockets[self.turn].accept()? {
+                return Ok(Some(stream));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) const fn state(&self) -> Option<PortState> {
+        self.state
+    }
+
+    /// Refusing resets the callers that are still queued, so accept those first.
+    pub(super) fn set_state(&mut self, state: PortState) -> Result<(), String> {
+        self.state = None;
+        for port in &mut self.sockets {
+            port.set_state(state).map_err(|error| explain(port.address, &error))?;
+        }
+        self.state = Some(state);
+        Ok(())
+    }
+
+    pub(super) const fn is_closed(&self) -> bool {
+        self.sockets.is_empty()
+    }
+
+    /// Frees the port.
+    pub(super) fn close(&mut self) {
+        // A successor waits only for the first address, so that one is freed last.
+        while self.sockets.pop().is_some() {}
+    }
+}
+
+impl PortSocket {
+    fn bind(address: SocketAddr) -> io::Result<Self> {
+        let socket = nonblocking_socket(address)?;
         socket.set_reuse_address(true)?;
-        socket.set_nonblocking(true)?;
         // Accepted sockets inherit these options.
-        super::link::prepare(&socket)?;
+        prepare(&socket)?;
         socket.set_tcp_keepalive(&CALLER_PROBES)?;
         socket.bind(&address.into())?;
-        socket.listen(i32::from(u16::MAX))?;
-        let socket = mio::net::TcpListener::from_std(socket.into());
-        Ok(Self { address: socket.local_addr()?, socket })
+        let socket = TcpListener::from_std(socket.into());
+        if address.port() == 0 {
+            // A socket that stops listening keeps only a port that it has asked for.
+            let chosen = socket.local_addr()?;
+            drop(socket);
+            return Self::bind(chosen);
+        }
+        Ok(Self { socket, address, is_listening: false, has_callers: false, has_ever_dropped_packets: false })
+    }
+
+    fn accept(&mut self) -> io::Result<Option<TcpStream>> {
+        if !self.has_callers {
+            return Ok(None);
+        }
+        let stream = match self.socket.accept() {
+            Ok((stream, _)) => stream,
+            Err(error) if error.kind() == ErrorKind::ConnectionAborted => return Ok(None),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                self.has_callers = false;
+                return Ok(None);
+            }
+            Err(error) => return Err(error),
+        };
+        // gVisor does not pass this option on, so a reset would reach the caller as a clean end.
+        SockRef::from(&stream).set_linger(Some(Duration::ZERO)).ok();
+        if self.has_ever_dropped_packets {
+            // A handshake that was in flight has inherited that setting.
+            drop_packets(&stream, self.address.is_ipv6(), false).ok();
+        }
+        Ok(Some(stream))
+    }
+
+    fn set_state(&mut self, state: PortState) -> io::Result<()> {
+        let is_closed = state != PortState::Open;
+        let drops = drop_packets(&self.socket, self.address.is_ipv6(), is_closed).is_ok() && is_closed;
+        self.has_ever_dropped_packets |= drops;
+        let socket = SockRef::from(&self.socket);
+        if state == PortState::Open || (state == PortState::Waiting && drops) {
+            if !self.is_listening {
+                // Open connections have the port too.
+                socket.set_reuse_address(true)?;
+                socket.listen(i32::from(u16::MAX))?;
+                self.is_listening = true;
+            }
+            return Ok(());
+        }
+        // With this option, others may bind the port of a socket that does not listen.
+        socket.set_reuse_address(false)?;
+        // macOS cannot stop listening, so its callers are accepted, and reset after their wait.
+        if self.is_listening && socket.shutdown(Shutdown::Read).is_ok() {
+            (self.is_listening, self.has_callers) = (false, false);
+        }
+        Ok(())
     }
 }
 
-/// Why a proxy that listens on `own` must not connect to `target`.
-pub(super) fn objection(own: SocketAddr, target: SocketAddr) -> Option<&'static str> {
-    let (own_ip, ip) = (own.ip().to_canonical(), target.ip().to_canonical());
-    if !own_ip.is_loopback() && (ip.is_loopback() || ip.is_unspecified()) {
-        return Some("its server may trust local callers, and this proxy listens beyond loopback");
-    }
-    let is_own = || ip == own_ip || ip.is_unspecified() || (own_ip.is_unspecified() && is_of_this_host(ip));
-    (target.port() == own.port() && is_own()).then_some("that is this proxy's own port")
-}
-
-/// Binding would not tell, because a host with floating addresses lets programs bind to any.
-pub(super) fn is_of_this_host(ip: IpAddr) -> bool {
-    let source = || {
-        let any: IpAddr =
-            if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { std::net::Ipv6Addr::UNSPECIFIED.into() };
-        let socket = UdpSocket::bind((any, 0))?;
-        // This only chooses a route.
-        socket.connect((ip, 9))?;
-        socket.local_addr()
+fn explain(address: SocketAddr, error: &io::Error) -> String {
+    let (ip, port) = (address.ip(), address.port());
+    let cause = match error.kind() {
+        ErrorKind::AddrInUse => {
+            format!("{} has that port; stop it, or choose another port with --listen", tcp_port_holder(port))
+        }
+        ErrorKind::PermissionDenied if port < 1024 => {
+            "only root may use a port below 1024; choose a higher one with --listen".to_owned()
+        }
+        ErrorKind::AddrNotAvailable => format!("{ip} is not an address of this host"),
+        _ => error.to_string(),
     };
-    ip.is_loopback() || ip.is_unspecified() || source().is_ok_and(|source| source.ip() == ip)
+    format!("cannot listen on {address}: {cause}")
 }
 
 #[cfg(test)]
@@ -91,27 +251,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn port_alone_means_loopback() {
-        let parsed = ["6379", "localhost:6379", "0.0.0.0:6379", "[::1]:6379", ":6379", "db:6379", "70000"]
-            .map(|text| listen_address(text).map(|address| address.to_string()).unwrap_or_default());
-        assert_eq!(parsed, ["127.0.0.1:6379", "127.0.0.1:6379", "0.0.0.0:6379", "[::1]:6379", "", "", ""]);
+    fn port_alone_means_both_loopback_addresses() {
+        let texts = ["6379", "localhost:6379", "127.0.0.1:6379", "[::1]:6379", ":6379", "db:6379", "70000"];
+        let parsed = texts.map(|text| match ListenAddress::parse(text) {
+            Ok(ListenAddress { address, includes_ipv6_loopback: true }) => format!("{address} and ::1"),
+            Ok(ListenAddress { address, .. }) => address.to_string(),
+            Err(_) => String::new(),
+        });
+        let both = "127.0.0.1:6379 and ::1";
+        assert_eq!(parsed, [both, both, "127.0.0.1:6379", "[::1]:6379", "", "", ""]);
     }
 
-    #[test]
-    fn proxy_reaches_neither_itself_nor_loopback_for_other_hosts() {
-        for (own, target, is_refused) in [
-            ("127.0.0.1:1", "127.0.0.1:2", false),
-            ("127.0.0.1:1", "127.0.0.1:1", true),
-            ("127.0.0.1:1", "0.0.0.0:1", true),
-            ("192.0.2.1:1", "192.0.2.2:1", false),
-            ("192.0.2.1:1", "192.0.2.1:1", true),
-            ("0.0.0.0:1", "127.0.0.2:2", true),
-            ("0.0.0.0:1", "0.0.0.0:2", true),
-            ("[::]:1", "[::ffff:127.0.0.1]:2", true),
-            ("192.0.2.1:1", "[::1]:2", true),
-        ] {
-            let found = objection(own.parse().unwrap(), target.parse().unwrap());
-            assert_eq!(found.is_some(), is_refused, "{own} to {target}");
+    #[tokio::test]
+    #[cfg(target_os = "linux")]
+    async fn port_stays_taken_and_completes_a_handshake_only_while_it_is_open() {
+        use PortState::{Open, Refusing, Waiting};
+        let mut listener = ProxyListener::bind(ListenAddress::parse("0").unwrap(), drop).await.unwrap();
+
+        // Each state follows each other one.
+        for state in [Waiting, Open, Refusing, Waiting, Refusing, Open, Waiting] {
+            listener.set_state(state).unwrap();
+
+            for address in listener.addresses() {
+                let wait = Duration::from_millis(if state == Waiting { 100 } else { 10_000 });
+                let error =
+                    std::net::TcpStream::connect_timeout(&address, wait).err().map(|error| error.kind());
+                let expected = match state {
+                    Open => None,
+                    Waiting => Some(ErrorKind::TimedOut),
+                    Refusing => Some(ErrorKind::ConnectionRefused),
+                };
+                assert_eq!(error, expected, "{state:?} at {address}");
+                assert_eq!(PortSocket::bind(address).unwrap_err().kind(), ErrorKind::AddrInUse, "{state:?}");
+            }
         }
     }
 }

@@ -2,16 +2,21 @@
 //!
 //! A program keeps its connection to a dead host for 15 minutes, whatever lookups say. The proxy sits in that connection, so it can
 //! make the program reconnect, as the server's crash would. It resets only on two pieces of evidence: the agent's verdict, and what
-//! the connection itself shows ([`rules`]).
+//! the connection itself shows ([`rules`]). In every other respect it must do no worse than a direct connection, so it accepts only
+//! callers that it can deliver ([`outage`]).
 //!
 //! | thread | does | in |
 //! |---|---|---|
-//! | the forwarder | everything about connections; it never waits | [`forwarder`], [`dial`], [`placement`], [`session`], [`link`], [`peers`] |
-//! | the caller's | everything that can wait: the agent, name servers, tests of replacements | [`follower`], [`hangs`], [`errands`] |
+//! | the forwarder | everything about connections; it never waits | [`forwarder`], [`listener`], [`outage`], [`dial`], [`session`], [`link`], [`failover`] |
+//! | the caller's | everything that can wait: the agent, name servers, tests of instances | [`follower`], [`hangs`], [`flaws`], [`errands`] |
 //! | the log | standard error, which can block | [`log`] |
 
+mod caller;
+mod destinations;
 mod dial;
 mod errands;
+mod failover;
+mod flaws;
 mod follower;
 mod forwarder;
 mod hangs;
@@ -19,21 +24,23 @@ mod last_writer;
 mod link;
 mod listener;
 mod log;
+mod outage;
 mod peers;
 mod placement;
 mod routes;
 mod rules;
 mod session;
 mod silence;
+mod sockets;
 mod transfer;
 
 pub(crate) use follower::{ProxiedService, ServiceFollower};
 pub(crate) use forwarder::ForwardingRules;
-pub(crate) use listener::{ProxyListener, listen_address};
+pub(crate) use listener::{ListenAddress, ProxyListener};
 pub(crate) use placement::ConnectionPlacement;
 
 use crate::console::signals::signals_of;
-use forwarder::{Forwarder, ForwarderInput};
+use forwarder::ForwarderInput;
 use log::ProxyLog;
 use nix::sys::signal::Signal;
 use std::io;
@@ -49,15 +56,11 @@ pub(crate) async fn run(
     rules: ForwardingRules,
     on_start: impl FnOnce(),
 ) -> io::Result<()> {
-    follower.listen_port = listener.address.port();
+    follower.listen_port = listener.addresses()[0].port();
     let mut signals = signals_of(&[Signal::SIGINT, Signal::SIGTERM])?;
     let (log, log_thread) = ProxyLog::start()?;
     let (errands, requests) = tokio::sync::mpsc::unbounded_channel();
-    let (forwarder, inputs) = Forwarder::new(listener, follower.routes(), rules, errands, log.clone())?;
-    let (ended, result) = tokio::sync::oneshot::channel();
-    std::thread::Builder::new()
-        .name("shoal-forward".to_owned())
-        .spawn(move || ended.send(forwarder.run()))?;
+    let (inputs, result) = forwarder::start(listener, follower.routes(), rules, errands, log.clone())?;
     on_start();
     let stop = async {
         // An operator at a terminal does not want to wait, nor does one who repeats the signal.

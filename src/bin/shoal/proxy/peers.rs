@@ -1,6 +1,7 @@
 //! The instances that have open connections, and the search for their replacements.
 
-use super::routes::{PeerAddress, ServiceRoutes};
+use super::errands::PeerAnswer;
+use super::routes::{PeerAddress, PeerStanding, ServiceRoutes};
 use super::rules::{PeerVerdict, ResetCause};
 use super::silence::PeerSilence;
 use shoal::client::Endpoint;
@@ -15,6 +16,10 @@ const ACCEPTED_FOR: Duration = Duration::from_secs(1);
 const RETEST_AFTER: Duration = Duration::from_millis(500);
 /// Further resets within this time, for the same cause, belong to the same failover.
 const FAILOVER_LASTS: Duration = Duration::from_secs(30);
+/// A transmission is noticed some time after it was sent, so it must follow the peer's return by this much.
+const RETURN_MARGIN: Duration = Duration::from_secs(1);
+/// For how long one connection's silence makes the others probe sooner.
+const ALERT_FOR: Duration = Duration::from_secs(5);
 
 /// Its connections share it.
 #[derive(Debug)]
@@ -24,6 +29,10 @@ pub(super) struct ProxyPeer {
     pub(super) verdict: Cell<PeerVerdict>,
     search: RefCell<ReplacementSearch>,
     last_reset: Cell<Option<(ResetCause, Instant)>>,
+    /// When one of its connections was last found silent.
+    silent_at: Cell<Option<Instant>>,
+    /// Added to the numbers of its connections, so that different proxies do not reset their first one at the same moment.
+    turn_offset: u16,
 }
 
 #[derive(Debug, Default)]
@@ -33,6 +42,12 @@ struct ReplacementSearch {
     last: Option<(Option<PeerAddress>, Instant)>,
     /// Since when the peer itself has answered the tests.
     answers_since: Option<Instant>,
+    /// Since when it has accepted each of them.
+    accepts_since: Option<Instant>,
+    /// Since when each test has found a replacement.
+    found_since: Option<Instant>,
+    /// When the proxy last looked for instances to test.
+    searched_at: Option<Instant>,
 }
 
 /// Whether a peer has a replacement.
@@ -74,21 +89,72 @@ impl ProxyPeer {
         let shared = self.last_reset.get().filter(|(cause, at)| {
             *cause == ResetCause::SilentAndExcluded && now < *at + ACCEPTED_FOR && silence.confirms_another()
         });
-        self.verdict.get().reset_cause(silence, number, patience, now).or(shared.map(|(cause, _)| cause))
+        let (turn, found_since) = (number + usize::from(self.turn_offset), self.search.borrow().found_since);
+        match self.verdict.get().reset_cause(silence, turn, found_since, patience, now) {
+            Some(cause) if !cause.needs_replacement() => Some(cause),
+            _ if ResetCause::is_silent_for_long(silence, patience)
+                && self.accepted_around(now - silence.age_of_proof()) =>
+            {
+                Some(ResetCause::Severed)
+            }
+            cause => cause.or(shared.map(|(cause, _)| cause)),
+        }
+    }
+
+    /// Whether the peer has accepted new connections both before and after `at`, and has no other replacement. A packet that
+    /// it did not acknowledge at that time was not lost in a cut.
+    fn accepted_around(&self, at: Instant) -> bool {
+        let search = self.search.borrow();
+        let is_later = matches!(search.last, Some((None, tested_at)) if tested_at > at);
+        is_later && search.accepts_since.is_some_and(|since| since + RETURN_MARGIN <= at)
+    }
+
+    /// Whether its connections should probe every second. A drain or a flaw can last for hours, and suggests no death.
+    pub(super) fn may_be_dead(&self, now: Instant) -> bool {
+        let verdict = self.verdict.get();
+        let has_silent_connection = || self.silent_at.get().is_some_and(|at| now < at + ALERT_FOR);
+        match verdict.standing {
+            PeerStanding::Returned => false,
+            PeerStanding::Standby | PeerStanding::Drained => has_silent_connection(),
+            PeerStanding::Excluded if verdict.has_flaw() => has_silent_connection(),
+            PeerStanding::Doubted | PeerStanding::Hung | PeerStanding::Unlinked | PeerStanding::Excluded => {
+                true
+            }
+        }
+    }
+
+    pub(super) fn note_silence(&self, now: Instant) {
+        self.silent_at.set(Some(now));
+    }
+
+    /// Returns false if another connection has just looked for instances to test, and found none.
+    pub(super) fn begin_search(&self, now: Instant) -> bool {
+        self.search.borrow_mut().searched_at.replace(now) != Some(now)
+    }
+
+    pub(super) fn note_no_replacement(&self) {
+        self.search.borrow_mut().found_since = None;
     }
 
     pub(super) fn begin_test(&self) {
         self.search.borrow_mut().is_running = true;
     }
 
-    pub(super) fn end_test(&self, accepted: Option<PeerAddress>, peer_answers: bool, now: Instant) {
+    pub(super) fn end_test(&self, accepted: Option<PeerAddress>, peer_answer: PeerAnswer, now: Instant) {
         let mut search = self.search.borrow_mut();
         let is_recent = search.last.as_ref().is_some_and(|(_, at)| now < *at + FAILOVER_LASTS);
-        let since = search.answers_since.filter(|_| is_recent).unwrap_or(now);
+        let continued = |since: Option<Instant>, holds: bool| match since {
+            _ if !holds => None,
+            Some(since) if is_recent => Some(since),
+            Some(_) | None => Some(now),
+        };
         *search = ReplacementSearch {
             is_running: false,
+            answers_since: continued(search.answers_since, peer_answer != PeerAnswer::Missing),
+            accepts_since: continued(search.accepts_since, peer_answer == PeerAnswer::Accepted),
+            found_since: continued(search.found_since, accepted.is_some()),
             last: Some((accepted, now)),
-            answers_since: peer_answers.then_some(since),
+            searched_at: None,
         };
     }
 
@@ -119,13 +185,15 @@ impl ProxyPeers {
         let peer = self.0.entry(PeerAddress::of(&endpoint)).or_insert_with_key(|address| {
             let mut verdict = PeerVerdict::new();
             verdict.update(address, routes, now);
-            let (search, last_reset) = Default::default();
+            let (search, last_reset, silent_at) = Default::default();
             Rc::new(ProxyPeer {
                 address: address.clone(),
                 endpoint,
                 verdict: Cell::new(verdict),
                 search,
                 last_reset,
+                silent_at,
+                turn_offset: rand::random(),
             })
         });
         Rc::clone(peer)

@@ -1,11 +1,12 @@
 //! What the agent says about the service, reduced to what the proxy decides by.
 
+use super::flaws::{InstanceFlaw, flaws_of};
 use super::hangs::HungNodes;
 use shoal::client::{Balancer, Endpoint, RankedInstance};
-use shoal_protocol::model::SINGLE_WRITER_KEY;
 use shoal_types::{InstanceCause, Usability};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 /// Instances with the same address and port are one peer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +40,8 @@ pub(super) enum PeerStanding {
     Standby,
     Hung,
     Drained,
+    /// It was the writer of a linked cluster, and has left that cluster's catalog.
+    Unlinked,
     /// For any other reason, or no longer registered.
     Excluded,
 }
@@ -71,21 +74,17 @@ pub(super) enum WriterRole {
     NotApplicable,
     Vacant,
     Conflict,
-    /// The agent is of the previous release, and does not say.
-    Unknown,
     HeldBy(PeerAddress),
-}
-
-fn is_unjudged_writer(ranked: &RankedInstance) -> bool {
-    ranked.verdict.is_none()
-        && ranked.instance.service.meta.get(SINGLE_WRITER_KEY).is_some_and(|value| value == "true")
 }
 
 /// One version of the service.
 #[derive(Debug, Clone)]
 pub(super) struct ServiceRoutes {
     pub(super) balancer: Balancer,
+    /// All that the balancer can choose from, with one instance for each address.
+    pub(super) candidates: Arc<[Endpoint]>,
     standings: BTreeMap<PeerAddress, PeerStanding>,
+    flaws: BTreeMap<PeerAddress, InstanceFlaw>,
     pub(super) writer: WriterRole,
     /// For the log, if the balancer has no instance.
     pub(super) why_empty: String,
@@ -96,7 +95,9 @@ impl ServiceRoutes {
     pub(super) fn empty(service: &str) -> Self {
         Self {
             balancer: Balancer::fixed(service, &[]),
+            candidates: Arc::default(),
             standings: BTreeMap::new(),
+            flaws: BTreeMap::new(),
             writer: WriterRole::NotApplicable,
             why_empty: "no lookup has succeeded yet".to_owned(),
         }
@@ -115,9 +116,8 @@ impl ServiceRoutes {
         let writer = match all.first() {
             // Only instances carry the option.
             None if self.writer != WriterRole::NotApplicable => WriterRole::Vacant,
-            _ if all.iter().any(is_unjudged_writer) => WriterRole::Unknown,
             Some(first) if first.single_writer => {
-                match all.iter().find(|ranked| ranked.verdict == Some(Usability::Usable)) {
+                match all.iter().find(|ranked| ranked.verdict == Usability::Usable) {
                     Some(writer) => WriterRole::HeldBy(PeerAddress::of_instance(writer)),
                     None if all.iter().any(|ranked| ranked.cause == Some(InstanceCause::Conflict)) => {
                         WriterRole::Conflict
@@ -133,9 +133,14 @@ impl ServiceRoutes {
         } else {
             "lookups return no instance"
         };
+        let balancer = self.balancer.with_instances(&ranked);
+        let (mut candidates, mut addresses) = (balancer.endpoints_for_calls(), BTreeSet::new());
+        candidates.retain(|endpoint| addresses.insert(PeerAddress::of(endpoint)));
         Self {
-            balancer: self.balancer.with_instances(&ranked),
+            balancer,
+            candidates: candidates.into(),
             standings,
+            flaws: flaws_of(selected, all),
             writer,
             why_empty: why_empty.to_owned(),
         }
@@ -143,12 +148,17 @@ impl ServiceRoutes {
 
     /// The same verdicts, but no instance to connect to.
     pub(super) fn closed(self, why: &str) -> Self {
-        Self { balancer: self.balancer.with_instances(&[]), why_empty: why.to_owned(), ..self }
+        let balancer = self.balancer.with_instances(&[]);
+        Self { balancer, candidates: Arc::default(), why_empty: why.to_owned(), ..self }
     }
 
-    /// Returns whether that is news.
-    pub(super) fn note_drained(&mut self, peer: PeerAddress) -> bool {
-        self.standings.insert(peer, PeerStanding::Drained) != Some(PeerStanding::Drained)
+    /// Gives a peer without an instance a standing. Returns whether that is news.
+    pub(super) fn note_absent(&mut self, peer: PeerAddress, standing: PeerStanding) -> bool {
+        self.standings.insert(peer, standing) != Some(standing)
+    }
+
+    pub(super) fn flaw_of(&self, peer: &PeerAddress) -> Option<InstanceFlaw> {
+        self.flaws.get(peer).copied()
     }
 
     pub(super) fn standing_of(&self, peer: &PeerAddress) -> PeerStanding {
@@ -164,7 +174,7 @@ impl ServiceRoutes {
     pub(super) fn admits(&self, peer: &PeerAddress) -> bool {
         match &self.writer {
             WriterRole::HeldBy(writer) => writer == peer,
-            WriterRole::Vacant | WriterRole::Conflict | WriterRole::Unknown => false,
+            WriterRole::Vacant | WriterRole::Conflict => false,
             WriterRole::NotApplicable => {
                 !matches!(self.standing_of(peer), PeerStanding::Standby | PeerStanding::Drained)
             }

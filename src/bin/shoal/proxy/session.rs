@@ -1,24 +1,34 @@
 //! An open connection, with what the proxy knows about its server.
 //!
-//! A caller that waits for a response sends nothing, so only keepalive probes show that its server is gone. They also replace the
-//! caller's own, which reach only the proxy. They never end a connection: a direct one would outlast a cut that they notice.
+//! A caller that waits for a response sends nothing, so only keepalive probes show that its server is gone. They never end a
+//! connection: a direct one would outlast a cut that they notice.
+//!
+//! While they go unanswered, the proxy ignores the caller's packets too. The caller's own keepalive and `TCP_USER_TIMEOUT` then
+//! work as they do directly. That also keeps new bytes out of the proxy's socket. The kernel would count the probes against them,
+//! and give up at once if this host's link is down.
 
 use super::errands::Errand;
 use super::link::ByteLink;
 use super::peers::ProxyPeer;
-use super::routes::PeerStanding;
 use super::silence::PeerSilence;
+use super::sockets::drop_packets;
 use shoal::host::os::probe_without_giving_up;
 use shoal::host::os::sock_diag::SocketDiag;
+use socket2::{SockRef, TcpKeepalive};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 pub(super) const SWEEP_EVERY: Duration = Duration::from_millis(125);
-/// How long a connection is idle before a probe, and how often the result is read, while lookups return the peer and otherwise.
+/// How long a connection is idle before a probe, and how often the result is read, normally and while the peer may be dead.
 const CALM_IDLE: Duration = Duration::from_secs(5);
 const ALERT_IDLE: Duration = Duration::from_secs(1);
+/// Where the proxy cannot see the result of a probe, the kernel ends a silent connection after about 15 minutes.
+const BLIND_PROBES: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_mins(2))
+    .with_interval(Duration::from_mins(2))
+    .with_retries(7);
 /// A shorter connection needs no probes, which saves their system calls.
 const PROBED_FROM_AGE: Duration = Duration::from_millis(500);
 /// An end that writes to one that is gone, and takes no byte for this long, loses the rest. It may be blocked in that write.
@@ -42,6 +52,7 @@ pub(super) struct ProxySession {
     /// While the link is draining: how many bytes are undelivered, and since when that blocks a writer.
     stall: Option<(usize, Instant)>,
     aborted_at: Option<Instant>,
+    ignores_caller: bool,
 }
 
 impl ProxySession {
@@ -60,13 +71,13 @@ impl ProxySession {
             sampled_at: now,
             stall: None,
             aborted_at: None,
+            ignores_caller: false,
         }
     }
 
     /// Updates the silence if that is due.
     pub(super) fn watch_peer(&mut self, diag: Option<&SocketDiag>, now: Instant) {
-        let idle =
-            if self.peer.verdict.get().standing == PeerStanding::Returned { CALM_IDLE } else { ALERT_IDLE };
+        let idle = if self.peer.may_be_dead(now) { ALERT_IDLE } else { CALM_IDLE };
         let (elapsed, server) = (now - self.sampled_at, &mut self.link.server);
         let is_due = match self.probed_after {
             _ if self.silence.has_begun() || server.is_awaited => elapsed >= SWEEP_EVERY / 2,
@@ -76,13 +87,33 @@ impl ProxySession {
         if !is_due {
             return;
         }
-        if self.probed_after.replace(idle) != Some(idle) {
+        (self.sampled_at, server.is_awaited) = (now, false);
+        let probed_after = self.probed_after.replace(idle);
+        let Some(diag) = diag else {
+            if probed_after.is_none() {
+                SockRef::from(&server.stream).set_tcp_keepalive(&BLIND_PROBES).ok();
+            }
+            return;
+        };
+        if probed_after != Some(idle) {
             probe_without_giving_up(&server.stream, idle).ok();
         }
-        let progress =
-            diag.and_then(|diag| diag.progress(self.addresses.0, self.addresses.1).ok()?).unwrap_or_default();
+        let progress = diag.progress(self.addresses.0, self.addresses.1).ok().flatten().unwrap_or_default();
         self.silence.note(progress, elapsed);
-        (self.sampled_at, server.is_awaited) = (now, false);
+        if self.silence.confirms_another() {
+            self.peer.note_silence(now);
+        }
+        // With bytes in flight, the proxy must see the caller's reset, which withdraws them.
+        self.ignore_caller(
+            self.silence.is_certain() && progress.queued == 0 && !self.link.caller.has_ended(),
+        );
+    }
+
+    pub(super) fn ignore_caller(&mut self, ignores: bool) {
+        if std::mem::replace(&mut self.ignores_caller, ignores) != ignores {
+            let stream = &self.link.caller.stream;
+            drop_packets(stream, stream.local_addr().is_ok_and(|address| address.is_ipv6()), ignores).ok();
+        }
     }
 
     /// Whether the end that is left has all that the other has sent, or takes no more.

@@ -15,6 +15,8 @@ const GAP_MAX: Duration = Duration::from_millis(500);
 const CLOCK_SLACK: Duration = Duration::from_millis(20);
 /// Two window probes can be minutes apart, and both be lost by chance.
 const UNANSWERED_MIN: u32 = 3;
+/// The kernel counts in eight bits. From this count on, the next sample may have wrapped around.
+const WRAPS_FROM: u32 = 240;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct PeerSilence {
@@ -28,7 +30,10 @@ pub(super) struct PeerSilence {
 
 impl PeerSilence {
     /// `elapsed` is the time since the previous sample.
-    pub(super) fn note(&mut self, progress: TcpProgress, elapsed: Duration) {
+    pub(super) fn note(&mut self, mut progress: TcpProgress, elapsed: Duration) {
+        if self.unanswered >= WRAPS_FROM && progress.since_ack >= self.length / 2 {
+            progress.unanswered = self.unanswered + progress.unanswered.wrapping_sub(self.unanswered) % 256;
+        }
         if progress.unanswered == 0 {
             *self = Self::default();
         } else if !self.has_begun() || progress.since_ack <= elapsed + CLOCK_SLACK {
@@ -58,6 +63,11 @@ impl PeerSilence {
     /// Whether the last sample had an unanswered transmission.
     pub(super) const fn has_begun(&self) -> bool {
         self.unanswered > 0
+    }
+
+    /// Whether too many transmissions are unanswered for that to be chance.
+    pub(super) const fn is_certain(&self) -> bool {
+        self.unanswered >= UNANSWERED_MIN
     }
 
     /// Whether it has lasted long enough to share in what another connection to the same peer has proven.
@@ -109,6 +119,24 @@ mod tests {
         }
         let probes = Vec::from_iter((0..30).map(|number| number * 1_010));
         assert_eq!([2_000, u64::MAX].map(|back_ms| counts_at_ms(&probes, 0, back_ms)), [None, Some(3_200)]);
+    }
+
+    #[test]
+    fn silence_outlasts_the_kernels_counter_and_ends_with_an_acknowledgement() {
+        let (mut silence, day) = (PeerSilence::default(), Duration::from_hours(24));
+        for sample in 0..=2 * day.as_secs() as u32 {
+            let progress = TcpProgress {
+                unanswered: (1 + sample / 2) % 256,
+                since_ack: GAP_MAX * (10 + sample),
+                ..TcpProgress::default()
+            };
+            silence.note(progress, GAP_MAX);
+        }
+        assert!(silence.has_lasted(day));
+
+        silence.note(TcpProgress::default(), GAP_MAX);
+
+        assert!(!silence.has_begun());
     }
 
     #[test]

@@ -20,8 +20,8 @@ pub(super) struct TransferSpace {
 }
 
 impl TransferSpace {
-    pub(super) fn new() -> Self {
-        Self { buffer: vec![0; BUFFER_BYTES].into(), pipe: open_pipe().ok() }
+    pub(super) fn new(may_splice: bool) -> Self {
+        Self { buffer: vec![0; BUFFER_BYTES].into(), pipe: if may_splice { open_pipe().ok() } else { None } }
     }
 
     /// Whether to splice the bytes that follow a read of this size.
