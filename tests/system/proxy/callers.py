@@ -75,7 +75,7 @@ def wait_for_resets(
         return len(times) == len(connections)
 
     try:
-        poll(f"{len(connections)} resets", all_are_reset, patience_s)
+        poll(f"{len(connections)} resets", all_are_reset, patience_s, interval_s=0.05)
     finally:
         shown = list(times.items())
         if len(shown) > SHOWN_MAX:

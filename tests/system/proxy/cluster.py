@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 import signal
+import socket
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
 from itertools import count
 from pathlib import Path
 
@@ -22,6 +22,11 @@ GOSSIP_PORT = 7946
 # While it waits for ARP, the kernel holds packets back for up to 3 s, and no reset can recall them.
 ARP_QUEUE_S = 4
 SERVER = Path(__file__).with_name("server.py")
+LISTEN = """
+import socket, sys
+family = socket.AF_INET6 if ":" in sys.argv[1] else socket.AF_INET
+socket.create_server((sys.argv[1], int(sys.argv[2])), family=family, reuse_port=True)
+"""
 # The switch drops the frames of each port in the set, so neither end gets an error.
 SWITCH = """
 table bridge switch {
@@ -58,6 +63,24 @@ class Node:
         """What `ss` says about the connections to this port of any host."""
         return self.host.run("ss", "-Htnoi", *filters, f"dport = {port}")
 
+    def source_ports(self, server: Node, port: int) -> set[int]:
+        """The local ports of the established connections to a server."""
+        sockets = self.host.run("ss", "-Htn", "state", "established", f"dst {server.address}:{port}")
+        return {int(found) for found in re.findall(rf"{self.address}:(\d+)", sockets)}
+
+    def can_listen(self, address: str, port: int) -> bool:
+        """Whether a user other than the proxy's gets this port, with all options for sharing it."""
+        other_user = ("setpriv", f"--reuid={ORDINARY_UID + 1}", f"--regid={ORDINARY_UID + 1}", "--clear-groups")
+        # Debian's interpreter is one that every user may run.
+        done = self.host.attempt(*other_user, "/usr/bin/python3", "-S", "-c", LISTEN, address, str(port))
+        assert done.returncode == 0 or "Address already in use" in done.stderr, done.stderr
+        return done.returncode == 0
+
+    def tune(self, setting: str, value: str) -> None:
+        """Changes a setting of the kernel, given as a path below /proc/sys/net."""
+        with self.host.inside():
+            Path("/proc/sys/net", setting).write_text(value)
+
     def disconnect(self, duration_ms: int | None = None) -> None:
         """Drops all of the host's packets. The kernel ends a timed cut, so a busy machine cannot lengthen it."""
         timeout = f"timeout {duration_ms}ms" if duration_ms else ""
@@ -74,6 +97,13 @@ class Node:
         yield
         self.reconnect()
 
+    @contextmanager
+    def link_down(self) -> Iterator[None]:
+        """The host's interface is down, so its kernel has no route, and knows that no packet leaves."""
+        self.host.ip("link set eth0 down")
+        yield
+        self.host.ip("link set eth0 up")
+
     def power_off(self) -> None:
         """The host vanishes without a packet."""
         self.disconnect()
@@ -84,10 +114,9 @@ class Node:
     def power_on(self) -> None:
         """Boots the host, which is still disconnected and runs nothing."""
         # The sockets of the killed servers would otherwise send their FIN once the host is back.
-        with self.host.inside():
-            Path("/proc/sys/net/ipv4/tcp_orphan_retries").write_text("1")
-        for port in self.servers:
-            poll_equal("the server's sockets", partial(self.host.run, "ss", "-Htn", f"sport = {port}"), "")
+        self.tune("ipv4/tcp_orphan_retries", "1")
+        ports = " or ".join(f"sport = {port}" for port in self.servers)
+        poll("the servers' sockets are gone", lambda: not self.host.run("ss", "-Htn", ports), 60, interval_s=0.25)
         self.host.boot()
 
     def hang(self) -> None:
@@ -97,13 +126,13 @@ class Node:
 
 
 class Proxy:
-    """`shoal proxy`, run by an ordinary user."""
+    """`shoal proxy`, run by an ordinary user. With an empty address, it is given a bare port."""
 
     def __init__(self, node: Node, service: str, address: str, port: int, *flags: str) -> None:
         self.node = node
-        self.address = address
+        self.address = address or "127.0.0.1"
         self.port = port
-        listen = f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+        listen = f"[{address}]:{port}" if ":" in address else f"{address}:{port}".removeprefix(":")
         words = [*AS_ORDINARY_USER, "shoal", "proxy", service, "--listen", listen, *flags]
         self.process = node.host.spawn(f"proxy-{service}-{port}", *words)
         self.process.wait_until("the proxy listens", lambda: "forwarding" in self.log())
@@ -131,6 +160,17 @@ class Proxy:
         name = connection.ask(line)
         connection.close()
         return name
+
+    def handshake(self) -> str:
+        """What becomes of a new connection's first SYN: `accepted`, `refused`, or `waits`."""
+        with self.node.host.inside():
+            try:
+                socket.create_connection((self.address, self.port), timeout=0.5).close()
+            except ConnectionRefusedError:
+                return "refused"
+            except TimeoutError:
+                return "waits"
+        return "accepted"
 
     def connect_to(self, node: Node) -> Connection:
         """Opens connections until one reaches this node."""
@@ -168,6 +208,14 @@ class Service:
 
         poll(f"{self.name} on {node.name} arrives", has_arrived)
 
+    def deregister(self, node: Node) -> None:
+        """Removes an instance, and leaves its server running."""
+        node.agent.put(f"/v1/agent/service/deregister/{self.name}")
+
+    def drain(self, node: Node, *, enable: bool = True) -> None:
+        """Begins or ends the maintenance of an instance."""
+        node.agent.put(f"/v1/agent/service/maintenance/{self.name}?enable={str(enable).lower()}")
+
     def returned(self) -> set[str]:
         """The nodes whose instances lookups on `app` return."""
         found = self._cluster.app.agent.find(f"/v1/shoal/resolve/{self.name}") or []
@@ -182,17 +230,24 @@ class Service:
         return Proxy(self._cluster.app, self.name, address, self._cluster.next_port(), *flags)
 
 
-class Cluster:
-    """The hosts `app`, `a` and `b`."""
+def switched_network(sandbox: Sandbox) -> Network:
+    """A network whose switch can cut a `Node` off."""
+    programs.debian("nft:nftables")
+    network = Network(sandbox)
+    sandbox.run("nft", "-f", "-", stdin=SWITCH)
+    return network
 
-    def __init__(self, sandbox: Sandbox) -> None:
-        programs.debian("nft:nftables")
-        network = Network(sandbox)
-        sandbox.run("nft", "-f", "-", stdin=SWITCH)
-        settings = sandbox.home / "agent.toml"
+
+class Cluster:
+    """The hosts `app`, `a` and `b`. Further clusters on a `switched_network` need a `number` for their names."""
+
+    def __init__(self, network: Network, number: int = 0) -> None:
+        settings = network.sandbox.home / f"agent-{number}.toml"
         settings.write_text('socket_mode = "0666"\n')
-        flags = ["--config", str(settings), "--allow-plaintext", "--join=10.0.0.1"]
-        self.nodes = [Node(network.host(name, number), *flags) for number, name in enumerate(("app", "a", "b"), 1)]
+        first = 10 * number + 1
+        flags = ["--config", str(settings), "--allow-plaintext", f"--join={network.prefix}.{first}"]
+        names = [f"{role}{number or ''}" for role in ("app", "a", "b")]
+        self.nodes = [Node(network.host(name, position), *flags) for position, name in enumerate(names, first)]
         self.app, self.a, self.b = self.nodes
         self._ports = count(7001)
         self.app.agent.start()
@@ -201,8 +256,9 @@ class Cluster:
 
     def wait_for_members(self) -> None:
         """Waits until each agent has all others as live members."""
+        names = {node.name for node in self.nodes}
         for node in self.nodes:
-            poll_equal(f"live members on {node.name}", node.agent.members, {"app", "a", "b"}, 60)
+            poll_equal(f"live members on {node.name}", node.agent.members, names, 60)
 
     def wait_until_probed(self) -> None:
         """Members check the ports of a failed agent only if it has answered one of their probes."""
@@ -213,7 +269,11 @@ class Cluster:
 
         # Any three probes in a row reach both other members, because each round probes every member once.
         wanted = {node: answered_probes(node) + 3 for node in self.nodes}
-        poll("each agent has probed the others", lambda: all(answered_probes(node) >= wanted[node] for node in wanted))
+        poll(
+            "each agent has probed the others",
+            lambda: all(answered_probes(node) >= wanted[node] for node in wanted),
+            interval_s=0.25,
+        )
 
     def next_port(self) -> int:
         """A port that no host uses."""
@@ -238,6 +298,16 @@ class Cluster:
         """Cuts `app` from `a`. Both still reach `b`, so lookups do not change."""
         with faults.partition([self.app.host], [self.a.host]):
             yield
+
+    @contextmanager
+    def forgotten_connections(self, port: int) -> Iterator[None]:
+        """A firewall before `a` has lost its table: it drops the open connections to a port, and admits new ones."""
+        forgotten = ", ".join(map(str, self.app.source_ports(self.a, port)))
+        faults.filter_input(self.a.host, [f"tcp sport {{ {forgotten} }} tcp dport {port} drop"])
+        faults.filter_input(self.app.host, [f"tcp sport {port} tcp dport {{ {forgotten} }} drop"])
+        yield
+        for node in (self.app, self.a):
+            faults.filter_input(node.host, [])
 
 
 class ThreeStates:
