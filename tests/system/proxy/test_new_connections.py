@@ -167,11 +167,9 @@ def test_listener_beyond_loopback_does_not_count_a_loopback_instance_as_a_replac
     service.wait_for(app)
     states.send()
     hold_open(states.all, 6)
-    began = time.monotonic()
-    connection = Connection(b.host, app.address, proxy.port)
-    connection.send("hello")
 
-    wait_for_resets({"new": connection}, began)
+    with pytest.raises(ConnectionRefusedError):
+        Connection(b.host, app.address, proxy.port)
     assert app.received(service.port) == []
 
 
