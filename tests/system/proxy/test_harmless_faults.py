@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from system.harness import faults, poll
+from system.harness import faults, poll, poll_equal
 
 from .callers import hold_open, in_use, wait_for_resets
 from .cluster import GOSSIP_PORT, ThreeStates
@@ -22,7 +22,8 @@ class Pair:
     def __init__(self, cluster):
         self.node = cluster.a
         self.equal = cluster.service("pair", cluster.a, cluster.b)
-        self.services = [self.equal, cluster.service_with_standby("standby")]
+        self.with_standby = cluster.service_with_standby("standby")
+        self.services = [self.equal, self.with_standby]
         self.proxies = [service.proxy() for service in self.services]
         self.states = [
             ThreeStates(proxy, cluster.a, service.port, f"{service.name} ")
@@ -93,13 +94,15 @@ def test_restart_crash_and_stop_of_an_agent_reset_nothing(cluster, name):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("standing", ["returned", "drained"])
+@pytest.mark.parametrize("standing", ["returned", "excluded"])
 def test_pauses_of_two_seconds_reset_nothing(cluster, setting, standing):
     pair = Pair(cluster)
     chance = random.Random(setting("seed", 1))
-    if standing == "drained":
+    if standing == "excluded":
         # Lookups then exclude the server from the start, so only the length of its silence protects it.
-        cluster.a.agent.cli("maintenance", "on")
+        pair.equal.drain(cluster.a)
+        # A drain would move these connections to the standby.
+        pair.with_standby.deregister(cluster.a)
         for service in pair.services:
             service.wait_for(cluster.b)
 
@@ -245,5 +248,5 @@ def test_connections_to_an_only_instance_are_reset_once_it_has_rebooted(cluster)
 
     wait_for_resets(states.all, began)
     service.register(a)
-    service.wait_for(a)
+    poll_equal("the handshake", proxy.handshake, "accepted")
     assert proxy.ask() == "a"
