@@ -1,13 +1,12 @@
 """Each row of the table in docs/proxy.md. A busy machine can only delay a reset, so the earliest times are asserted."""
 
-import re
 import socket
 import time
 from contextlib import suppress
 
 import pytest
 
-from system.harness import faults, poll
+from system.harness import poll
 
 from .callers import hold_open, in_use, wait_for_resets
 from .cluster import ARP_QUEUE_S, ThreeStates
@@ -101,12 +100,11 @@ def test_connections_that_a_firewall_has_forgotten_are_reset_although_their_serv
     service = cluster.service("pair", a, cluster.b)
     proxy = service.proxy()
     states = ThreeStates(proxy, a, service.port)
-    ports = re.findall(rf"{cluster.app.address}:(\d+)", cluster.app.sockets_to(service.port, "state", "established"))
 
     began = time.monotonic()
-    faults.filter_input(a.host, [f"tcp sport {port} tcp dport {service.port} drop" for port in ports])
-    states.send()
-    times = wait_for_resets(states.all, began, 90)
+    with cluster.forgotten_connections(service.port):
+        states.send()
+        times = wait_for_resets(states.all, began, 90)
 
     assert min(times.values()) > 15 - SLACK_S
     proxy.assert_one_failover(SILENT.format(15))
