@@ -31,6 +31,28 @@ def test_queued_bytes_never_arrive_and_the_servers_sessions_end_when_its_host_re
     assert "in flight" not in a.received(service.port)
 
 
+def test_servers_sessions_end_although_new_connections_have_taken_their_source_ports(cluster):
+    app, a, b = cluster.nodes
+    service = cluster.service_with_standby("db")
+    proxy = service.proxy()
+    # The kernel gives one port to connections with different servers. With so few ports, it must.
+    app.tune("ipv4/ip_local_port_range", "40000 40099")
+    old = {str(number): proxy.connect_to(a) for number in range(60)}
+    old_ports = app.source_ports(a, service.port)
+
+    began = time.monotonic()
+    with a.cut_off():
+        for connection in old.values():
+            connection.send("in flight")
+        wait_for_resets(old, began)
+        new = {name: proxy.connect_to(b) for name in old}
+        assert len(old_ports & app.source_ports(b, service.port)) >= 20
+        assert a.sessions(service.port) >= len(old)
+
+    poll_equal("the server's sessions", lambda: a.sessions(service.port), 0)
+    assert {connection.ask() for connection in new.values()} == {"b"}
+
+
 @pytest.mark.release
 @pytest.mark.parametrize("ending", ["close", "reset"])
 def test_request_that_its_caller_abandons_during_a_cut_is_discarded_by_the_failover(cluster, ending):
