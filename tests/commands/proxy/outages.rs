@@ -5,7 +5,7 @@ use crate::support::{PATIENCE, poll};
 use serde_json::json;
 use socket2::{Domain, Socket, Type};
 use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 /// Has a port, and refuses connections until it listens.
@@ -36,11 +36,6 @@ fn receive(listener: &TcpListener) -> String {
         listener.accept().unwrap().0.read_to_string(&mut text).ok();
     }
     text
-}
-
-fn wait_until_callers_wait(proxy: &Proxy) {
-    let try_briefly = || TcpStream::connect_timeout(&proxy.address, Duration::from_millis(300)).err();
-    poll(PATIENCE, try_briefly).expect("no handshake completes");
 }
 
 #[test]
@@ -102,13 +97,29 @@ fn bytes_of_a_first_caller_that_only_writes_outlast_the_outage() {
 }
 
 #[test]
+fn request_of_a_first_caller_that_half_closes_after_a_pause_is_delivered() {
+    let ((place, agent), server) = (start(), StoppedServer::new());
+    register(&agent, 'a', server.port(), json!({}));
+    let proxy = Proxy::start(&place, &agent, &[]);
+    let mut first = proxy.connect();
+    first.write_all(b"request").unwrap();
+    first.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
+    assert_eq!(first.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+
+    first.shutdown(std::net::Shutdown::Write).unwrap();
+
+    assert_eq!(receive(&server.listen()), "request");
+}
+
+#[test]
 fn request_of_a_first_caller_that_gave_up_is_executed_only_once() {
     let ((place, agent), server) = (start(), StoppedServer::new());
     register(&agent, 'a', server.port(), json!({}));
     let proxy = Proxy::start(&place, &agent, &[]);
     let mut first = proxy.connect();
     first.write_all(b"first try").unwrap();
-    wait_until_callers_wait(&proxy);
+    first.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
+    assert_eq!(first.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
 
     drop(first);
     proxy.log_with("a caller has given up its request");

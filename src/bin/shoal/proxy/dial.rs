@@ -134,7 +134,7 @@ impl PendingDial {
         diag: Option<&SocketDiag>,
         now: Instant,
     ) -> Result<bool, String> {
-        if self.caller.has_given_up() && to.outage.since().is_some() {
+        if to.outage.since().is_some() && self.caller.has_given_up(diag) {
             return Err("a caller has given up its request during an outage, so no server gets it".to_owned());
         }
         for slot in &mut self.attempts {

@@ -7,7 +7,7 @@ use super::routes::PeerAddress;
 use crate::registrar::server_state::{is_about_server, is_stopping};
 use shoal::client::{Check, Instance, RankedInstance};
 use shoal_protocol::model::phrases::TTL_EXPIRED;
-use shoal_protocol::model::{CheckStatus, LISTENER_CHECK_PREFIX, PRIORITY_KEY};
+use shoal_protocol::model::{ALL_INSTANCES_KEY, CheckStatus, LISTENER_CHECK_PREFIX, PRIORITY_KEY};
 use shoal_types::InstanceCause;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,13 @@ pub(super) fn flaws_of(
 ) -> BTreeMap<PeerAddress, InstanceFlaw> {
     let is_in_use =
         |ranked: &&RankedInstance| ranked.weight.is_some() && ranked.left_out != Some(InstanceCause::Standby);
-    let priorities = BTreeSet::from_iter(selected.iter().filter(is_in_use).map(priority_of));
+    let ignores_priorities = all.iter().any(|ranked| {
+        ranked.instance.service.meta.get(ALL_INSTANCES_KEY).is_some_and(|value| value == "true")
+    });
+    let mut priorities = BTreeSet::new();
+    if !ignores_priorities {
+        priorities.extend(selected.iter().filter(is_in_use).map(priority_of));
+    }
     let mut found: BTreeMap<PeerAddress, Option<InstanceFlaw>> = BTreeMap::new();
     for ranked in selected {
         let flaw = flaw_of(ranked, &priorities);
@@ -52,7 +58,7 @@ pub(super) fn flaws_of(
     found.into_iter().filter_map(|(peer, flaw)| Some((peer, flaw?))).collect()
 }
 
-/// `priorities` are those of the instances that new connections go to.
+/// `priorities` are those of the instances that new connections go to. It is empty if all instances are equals.
 fn flaw_of(ranked: &RankedInstance, priorities: &BTreeSet<u16>) -> Option<InstanceFlaw> {
     let is_drained = ranked.cause == Some(InstanceCause::Maintenance) || is_stopping(&ranked.instance);
     if is_drained {
@@ -148,6 +154,9 @@ mod tests {
                 with(3, "2", json!({"Weight": 1, "Rank": 1, "LeftOut": "standby"})),
             ];
             assert_eq!(flaw_of_first(&selected), expected, "{drained} and {returned}");
+            let equal =
+                instance(2, json!({PRIORITY_KEY: returned, ALL_INSTANCES_KEY: "true"}), json!({"Weight": 1}));
+            assert_eq!(flaw_of_first(&[selected[0].clone(), equal]), None, "{drained} and {returned}");
         }
     }
 

@@ -272,8 +272,10 @@ impl Forwarder {
             self.listener.close();
         } else if self.listener.state() != Some(wanted) {
             self.set_port_state(wanted, now);
-            // The callers that were accepted earlier must not wait for a timer.
-            self.next_sweep = now;
+            if self.listener.state() == Some(PortState::Open) {
+                // The callers that were accepted earlier must not wait for a timer.
+                self.next_sweep = now;
+            }
         }
     }
 
@@ -377,7 +379,7 @@ impl Forwarder {
             (Some(ProxyConnection::Dialing(dial)), None) => {
                 if !dial.caller.note_event(event, now) {
                     self.close(number);
-                } else if dial.caller.has_given_up() {
+                } else if dial.caller.end.has_ended() {
                     self.queue_dial(number);
                 }
             }

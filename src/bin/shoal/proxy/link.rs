@@ -85,6 +85,11 @@ impl LinkEnd {
         self.is_broken && !self.is_complete
     }
 
+    /// Whether the proxy holds bytes that its socket has not taken.
+    pub(super) const fn has_backlog(&self) -> bool {
+        !self.backlog.0.is_empty()
+    }
+
     /// Also returns whether the first byte is urgent. No other can be, because a read stops before an urgent byte.
     fn read(&mut self, buffer: &mut [u8]) -> (io::Result<usize>, bool) {
         let was_pending = self.has_urgent_byte && self.is_urgent_byte_pending();

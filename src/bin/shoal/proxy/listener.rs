@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 /// A caller that has closed its socket looks like one that only waits for the rest of a response, until a probe gets a reset. One on
 /// another host may also vanish. That takes two hours to count, as with a server's usual keepalive.
-const CALLER_PROBES: TcpKeepalive = TcpKeepalive::new()
+pub(super) const CALLER_PROBES: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(60))
     .with_interval(Duration::from_secs(60))
     .with_retries(127);
@@ -50,7 +50,7 @@ impl ListenAddress {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PortState {
     Open,
-    /// Its SYN is dropped, so its kernel repeats that about every second. A kernel that cannot drop it refuses instead.
+    /// Its SYN is dropped, so its kernel repeats that about every second. A kernel that cannot drop it accepts the caller.
     Waiting,
     Refusing,
 }
@@ -209,10 +209,10 @@ impl PortSocket {
 
     fn set_state(&mut self, state: PortState) -> io::Result<()> {
         let is_closed = state != PortState::Open;
-        let drops = drop_packets(&self.socket, self.address.is_ipv6(), is_closed).is_ok() && is_closed;
-        self.has_ever_dropped_packets |= drops;
+        drop_packets(&self.socket, self.address.is_ipv6(), is_closed).ok();
+        self.has_ever_dropped_packets |= is_closed;
         let socket = SockRef::from(&self.socket);
-        if state == PortState::Open || (state == PortState::Waiting && drops) {
+        if state != PortState::Refusing {
             if !self.is_listening {
                 // Open connections have the port too.
                 socket.set_reuse_address(true)?;

@@ -21,7 +21,9 @@ pub(super) const OUTAGE_WAIT: Duration = Duration::from_secs(5);
 /// An unanswered test counts as failed after this long, but it may still succeed.
 const SILENT_FROM: Duration = Duration::from_millis(500);
 /// Tests at the same time. Each failure allows one more than the first two.
-const TESTS_MAX: usize = 8;
+const TESTS_MAX: usize = 12;
+/// Repeated tests of silent instances leave room for a new one.
+const REPEATED_TESTS_MAX: usize = 8;
 /// How soon an instance is tested again. The pause grows with the service, so that an outage cannot take a core.
 const RETEST_AFTER: Duration = Duration::from_millis(100);
 const RETEST_AFTER_PER_INSTANCE: Duration = Duration::from_millis(5);
@@ -39,8 +41,6 @@ pub(super) enum InstanceTestResult {
 pub(super) struct OutageWatch {
     /// The instances that a new connection could go to, with different addresses.
     candidates: Arc<[Endpoint]>,
-    /// The next candidate for a first test. It rotates, so that frequent changes keep no instance from being tested.
-    cursor: usize,
     search: Option<InstanceSearch>,
     pending: Vec<PendingTest>,
     last_number: u64,
@@ -49,8 +49,8 @@ pub(super) struct OutageWatch {
 
 #[derive(Debug, Default)]
 struct InstanceSearch {
-    /// How many candidates have had no test yet.
-    untested: usize,
+    /// The positions of the candidates that have had no test yet. The last one is next.
+    untested: Vec<usize>,
     /// Those that have failed, each with the time of its next test.
     failed: VecDeque<(Endpoint, Instant)>,
     /// Those whose latest test got no response at all.
@@ -78,22 +78,32 @@ impl OutageWatch {
         }
         let former = std::mem::replace(&mut self.candidates, Arc::clone(candidates));
         let Some(search) = &mut self.search else { return };
-        let addresses_of = |all: &[Endpoint]| BTreeSet::from_iter(all.iter().map(PeerAddress::of));
-        let addresses = addresses_of(candidates);
-        if addresses == addresses_of(&former) && search.untested == 0 {
-            return;
-        }
+        let addresses = BTreeSet::from_iter(candidates.iter().map(PeerAddress::of));
         search.silent.retain(|address| addresses.contains(address));
-        (search.untested, search.failed) = (candidates.len(), VecDeque::new());
+        search.failed.retain(|(endpoint, _)| addresses.contains(&PeerAddress::of(endpoint)));
         for test in &mut self.pending {
             test.is_wanted &= addresses.contains(&PeerAddress::of(&test.endpoint));
         }
+        let running = self.pending.iter().filter(|test| test.is_wanted).map(|test| &test.endpoint);
+        let tested = search.failed.iter().map(|(endpoint, _)| endpoint).chain(running);
+        let (tested, known) = (
+            BTreeSet::from_iter(tested.map(PeerAddress::of)),
+            BTreeSet::from_iter(former.iter().map(PeerAddress::of)),
+        );
+        let address_at = |position: &usize| PeerAddress::of(&candidates[*position]);
+        search.untested =
+            (0..candidates.len()).rev().filter(|position| !tested.contains(&address_at(position))).collect();
+        // An instance that has just appeared is the most likely one to accept.
+        search.untested.sort_by_cached_key(|position| !known.contains(&address_at(position)));
     }
 
     /// Something suggests that the service may be down.
     pub(super) fn note_doubt(&mut self) {
-        let untested = self.candidates.len();
-        self.search.get_or_insert_with(|| InstanceSearch { untested, ..InstanceSearch::default() });
+        let untested = (0..self.candidates.len()).rev();
+        self.search.get_or_insert_with(|| InstanceSearch {
+            untested: untested.collect(),
+            ..InstanceSearch::default()
+        });
     }
 
     /// An instance has accepted a connection.
@@ -161,7 +171,7 @@ impl OutageWatch {
             self.note_test(number, InstanceTestResult::Failed(why), now);
         }
         let may_succeed = |test: &PendingTest| test.is_wanted && !test.has_failed(now);
-        if self.search.as_ref().is_some_and(|search| search.untested == 0)
+        if self.search.as_ref().is_some_and(|search| search.untested.is_empty())
             && !self.pending.iter().any(may_succeed)
         {
             self.since.get_or_insert(now);
@@ -174,20 +184,15 @@ impl OutageWatch {
         while self.pending.len() < TESTS_MAX
             && self.pending.iter().filter(|test| test.is_wanted).count() < 2 + failures
         {
-            let (endpoint, is_repeated) = if search.untested > 0 {
-                search.untested -= 1;
-                self.cursor = (self.cursor + 1) % self.candidates.len();
-                (self.candidates[self.cursor].clone(), false)
-            } else if let Some((endpoint, _)) = search.failed.pop_front_if(|(_, due)| *due <= now) {
+            let (endpoint, is_repeated) = if let Some(position) = search.untested.pop() {
+                (self.candidates[position].clone(), false)
+            } else if self.pending.len() < REPEATED_TESTS_MAX
+                && let Some((endpoint, _)) = search.failed.pop_front_if(|(_, due)| *due <= now)
+            {
                 (endpoint, true)
             } else {
                 return;
             };
-            let is_same = |other: &Endpoint| PeerAddress::of(other) == PeerAddress::of(&endpoint);
-            // A change of the candidates starts the round again, but their tests go on.
-            if self.pending.iter().any(|test| test.is_wanted && is_same(&test.endpoint)) {
-                continue;
-            }
             self.last_number += 1;
             let number = self.last_number;
             self.pending.push(PendingTest {
@@ -213,9 +218,10 @@ impl OutageWatch {
 
     pub(super) fn port_state(&self, now: Instant) -> PortState {
         let is_silent = self.search.as_ref().is_some_and(|search| !search.silent.is_empty());
+        let has_new_instance = self.pending.iter().any(|test| test.is_wanted && !test.is_repeated);
         match self.since {
             None => PortState::Open,
-            Some(since) if is_silent || now < since + OUTAGE_WAIT => PortState::Waiting,
+            Some(since) if is_silent || has_new_instance || now < since + OUTAGE_WAIT => PortState::Waiting,
             Some(_) => PortState::Refusing,
         }
     }
@@ -312,6 +318,19 @@ mod tests {
         service.set(&[Server::Accepts]);
 
         assert_eq!(service.run(STEP * 5).last(), Some(&PortState::Open));
+    }
+
+    #[test]
+    fn new_instance_does_not_wait_for_the_tests_of_silent_ones() {
+        let (mut service, mut servers) = (Service::new(), vec![Server::Silent; 40]);
+        service.set(&servers);
+        service.watch.note_doubt();
+        assert_eq!(service.run(Duration::from_secs(30)).last(), Some(&PortState::Waiting));
+
+        servers.push(Server::Accepts);
+        service.set(&servers);
+
+        assert_eq!(service.run(STEP * 2).last(), Some(&PortState::Open));
     }
 
     #[test]

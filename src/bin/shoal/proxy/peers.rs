@@ -16,10 +16,14 @@ const ACCEPTED_FOR: Duration = Duration::from_secs(1);
 const RETEST_AFTER: Duration = Duration::from_millis(500);
 /// Further resets within this time, for the same cause, belong to the same failover.
 const FAILOVER_LASTS: Duration = Duration::from_secs(30);
+/// Tests that end further apart say nothing about the time between them.
+const SERIES_GAP_MAX: Duration = Duration::from_secs(8);
 /// A transmission is noticed some time after it was sent, so it must follow the peer's return by this much.
 const RETURN_MARGIN: Duration = Duration::from_secs(1);
 /// For how long one connection's silence makes the others probe sooner.
 const ALERT_FOR: Duration = Duration::from_secs(5);
+/// So few connections need no such reason.
+const ALERT_CONNECTIONS_MAX: usize = 1_000;
 
 /// Its connections share it.
 #[derive(Debug)]
@@ -109,14 +113,18 @@ impl ProxyPeer {
         is_later && search.accepts_since.is_some_and(|since| since + RETURN_MARGIN <= at)
     }
 
-    /// Whether its connections should probe every second. A drain or a flaw can last for hours, and suggests no death.
-    pub(super) fn may_be_dead(&self, now: Instant) -> bool {
+    /// Whether its connections should probe every second. A drain or a flaw can last for hours. Of many connections, one then
+    /// notices a death soon enough, and alerts the others.
+    pub(super) fn may_be_dead(self: &Rc<Self>, now: Instant) -> bool {
         let verdict = self.verdict.get();
-        let has_silent_connection = || self.silent_at.get().is_some_and(|at| now < at + ALERT_FOR);
+        let is_alert = || {
+            Rc::strong_count(self) <= ALERT_CONNECTIONS_MAX
+                || self.silent_at.get().is_some_and(|at| now < at + ALERT_FOR)
+        };
         match verdict.standing {
             PeerStanding::Returned => false,
-            PeerStanding::Standby | PeerStanding::Drained => has_silent_connection(),
-            PeerStanding::Excluded if verdict.has_flaw() => has_silent_connection(),
+            PeerStanding::Standby | PeerStanding::Drained => is_alert(),
+            PeerStanding::Excluded if verdict.has_flaw() => is_alert(),
             PeerStanding::Doubted | PeerStanding::Hung | PeerStanding::Unlinked | PeerStanding::Excluded => {
                 true
             }
@@ -142,7 +150,7 @@ impl ProxyPeer {
 
     pub(super) fn end_test(&self, accepted: Option<PeerAddress>, peer_answer: PeerAnswer, now: Instant) {
         let mut search = self.search.borrow_mut();
-        let is_recent = search.last.as_ref().is_some_and(|(_, at)| now < *at + FAILOVER_LASTS);
+        let is_recent = search.last.as_ref().is_some_and(|(_, at)| now < *at + SERIES_GAP_MAX);
         let continued = |since: Option<Instant>, holds: bool| match since {
             _ if !holds => None,
             Some(since) if is_recent => Some(since),

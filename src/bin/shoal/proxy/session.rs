@@ -9,6 +9,7 @@
 
 use super::errands::Errand;
 use super::link::ByteLink;
+use super::listener::CALLER_PROBES;
 use super::peers::ProxyPeer;
 use super::silence::PeerSilence;
 use super::sockets::drop_packets;
@@ -52,7 +53,16 @@ pub(super) struct ProxySession {
     /// While the link is draining: how many bytes are undelivered, and since when that blocks a writer.
     stall: Option<(usize, Instant)>,
     aborted_at: Option<Instant>,
-    ignores_caller: bool,
+    contact: CallerContact,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum CallerContact {
+    Normal,
+    /// Its packets are dropped.
+    Ignored,
+    /// Its reset may have been dropped, so it gets a probe at once.
+    Resumed,
 }
 
 impl ProxySession {
@@ -71,7 +81,7 @@ impl ProxySession {
             sampled_at: now,
             stall: None,
             aborted_at: None,
-            ignores_caller: false,
+            contact: CallerContact::Normal,
         }
     }
 
@@ -104,16 +114,41 @@ impl ProxySession {
             self.peer.note_silence(now);
         }
         // With bytes in flight, the proxy must see the caller's reset, which withdraws them.
-        self.ignore_caller(
-            self.silence.is_certain() && progress.queued == 0 && !self.link.caller.has_ended(),
-        );
+        let is_idle = progress.queued == 0 && !self.link.caller.has_ended() && !self.link.server.has_ended();
+        let ignores = self.silence.is_certain()
+            && is_idle
+            && (self.contact == CallerContact::Ignored || self.has_caller_got_everything(diag));
+        self.ignore_caller(ignores);
+    }
+
+    /// Otherwise its acknowledgements are needed.
+    fn has_caller_got_everything(&self, diag: &SocketDiag) -> bool {
+        let caller = &self.link.caller;
+        let progress =
+            || diag.progress(caller.stream.local_addr().ok()?, caller.stream.peer_addr().ok()?).ok()?;
+        !caller.has_backlog() && progress().is_some_and(|progress| progress.queued == 0)
     }
 
     pub(super) fn ignore_caller(&mut self, ignores: bool) {
-        if std::mem::replace(&mut self.ignores_caller, ignores) != ignores {
-            let stream = &self.link.caller.stream;
-            drop_packets(stream, stream.local_addr().is_ok_and(|address| address.is_ipv6()), ignores).ok();
-        }
+        let stream = &self.link.caller.stream;
+        let set_dropping =
+            || drop_packets(stream, stream.local_addr().is_ok_and(|own| own.is_ipv6()), ignores);
+        self.contact = match (self.contact, ignores) {
+            (CallerContact::Normal, false) | (CallerContact::Ignored, true) => return,
+            (CallerContact::Normal | CallerContact::Resumed, true) => {
+                set_dropping().ok();
+                CallerContact::Ignored
+            }
+            (CallerContact::Ignored, false) => {
+                set_dropping().ok();
+                SockRef::from(stream).set_tcp_keepalive(&CALLER_PROBES.with_time(ALERT_IDLE)).ok();
+                CallerContact::Resumed
+            }
+            (CallerContact::Resumed, false) => {
+                SockRef::from(stream).set_tcp_keepalive(&CALLER_PROBES).ok();
+                CallerContact::Normal
+            }
+        };
     }
 
     /// Whether the end that is left has all that the other has sent, or takes no more.

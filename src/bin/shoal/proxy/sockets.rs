@@ -50,19 +50,15 @@ cfg_select! {
         }
 
         /// Makes the kernel drop a socket's incoming packets without a response, by demanding the highest TTL (`IP_MINTTL`, ip(7)).
-        /// A socket filter would need `CAP_NET_ADMIN`. Packets that were sent with a TTL of 255 still pass.
+        /// A socket filter would need `CAP_NET_ADMIN`. Packets that were sent with a TTL of 255 still pass, and gVisor
+        /// ignores the option.
         pub(super) fn drop_packets(socket: &impl AsFd, is_ipv6: bool, drops: bool) -> io::Result<()> {
             let (socket, ttl) = (socket2::SockRef::from(socket), if drops { 255 } else { 0 });
             if is_ipv6 {
                 socket.set_min_hopcount_v6(ttl)?;
             }
             // An IPv6 socket can have IPv4 callers too.
-            socket.set_min_ttl_v4(ttl)?;
-            // gVisor accepts the option, and ignores it.
-            if drops && socket.min_ttl_v4()? != ttl {
-                return Err(io::ErrorKind::Unsupported.into());
-            }
-            Ok(())
+            socket.set_min_ttl_v4(ttl)
         }
     }
     _ => {
