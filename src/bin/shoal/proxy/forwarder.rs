@@ -215,6 +215,7 @@ impl Forwarder {
         loop {
             self.update_port(now);
             if self.stop.is_some_and(|stop| now >= stop.connections || self.connections.is_empty()) {
+                self.report_undelivered_callers();
                 return Ok(());
             }
             let timeout = self.next_turn(now).map(|at| at - now);
@@ -239,6 +240,17 @@ impl Forwarder {
             self.sweep_if_due(now);
             self.free_closed();
             now = self.serve_new_connections(now);
+        }
+    }
+
+    fn report_undelivered_callers(&self) {
+        let connections = self.connections.iter().map(|(_, connection)| connection);
+        let count =
+            connections.filter(|connection| matches!(connection, ProxyConnection::Dialing(_))).count();
+        if count > 0 {
+            self.log.line(format!(
+                "stopping, so no server gets the bytes of the callers that still wait for one: {count}"
+            ));
         }
     }
 

@@ -38,6 +38,8 @@ const DRAIN_STALL_MAX: Duration = Duration::from_secs(10);
 const ORPHAN_SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The last bytes of a caller that has aborted wait at most this long. They were sent, but must not arrive much later.
 const ABORTED_WAIT_MAX: Duration = Duration::from_secs(1);
+/// A caller whose upload the server has cut short gets this long to read why, such as status 413. Its next write would fail first.
+const EARLY_RESPONSE_WAIT: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct ProxySession {
@@ -53,6 +55,8 @@ pub(super) struct ProxySession {
     /// While the link is draining: how many bytes are undelivered, and since when that blocks a writer.
     stall: Option<(usize, Instant)>,
     aborted_at: Option<Instant>,
+    /// When a caller that was still sending had all of its server's last bytes.
+    delivered_at: Option<Instant>,
     contact: CallerContact,
 }
 
@@ -81,6 +85,7 @@ impl ProxySession {
             sampled_at: now,
             stall: None,
             aborted_at: None,
+            delivered_at: None,
             contact: CallerContact::Normal,
         }
     }
@@ -158,6 +163,10 @@ impl ProxySession {
         let progress = progress().unwrap_or_default();
         let undelivered = backlog.unwrap_or(0) + progress.queued as usize;
         if backlog.is_none() && undelivered == 0 {
+            let is_uploading = self.link.server.is_broken && self.link.has_undeliverable_bytes();
+            if is_uploading && now < *self.delivered_at.get_or_insert(now) + EARLY_RESPONSE_WAIT {
+                return false;
+            }
             self.link.finish_draining();
             return true;
         }
