@@ -171,7 +171,7 @@ impl Forwarder {
         log: ProxyLog,
     ) -> io::Result<Self> {
         let (now, own, diag) = (Instant::now(), listener.addresses(), SocketDiag::open());
-        // gVisor lacks this socket, and its versions before 2024 corrupt spliced bytes.
+        // gVisor lacks this socket, which tells it from Linux.
         let space = TransferSpace::new(diag.is_ok());
         let diag = diag.and_then(|diag| diag.check_tcp(own[0]).map(|()| diag));
         if let Err(error) = &diag {

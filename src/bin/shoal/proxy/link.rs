@@ -245,7 +245,8 @@ fn pump(from: &mut LinkEnd, to: &mut LinkEnd, space: &mut TransferSpace) -> bool
                 continue;
             }
         };
-        from.is_readable = is_spliced || count == space.buffer.len() || from.needs_full_read;
+        from.is_readable =
+            is_spliced || count == space.buffer.len() || from.needs_full_read || !space.trusts_short_reads;
         from.is_spliced = space.splices_after(count);
         (from.is_awaited, from.has_sent_bytes) = (false, true);
         let rest = if is_spliced {

@@ -17,11 +17,18 @@ pub(super) struct TransferSpace {
     pub(super) buffer: Box<[u8]>,
     /// `None` where the kernel cannot splice.
     pipe: Option<(PipeReader, PipeWriter)>,
+    /// An event says whether a FIN has arrived with the bytes, so a short read shows that nothing is left.
+    pub(super) trusts_short_reads: bool,
 }
 
 impl TransferSpace {
-    pub(super) fn new(may_splice: bool) -> Self {
-        Self { buffer: vec![0; BUFFER_BYTES].into(), pipe: if may_splice { open_pipe().ok() } else { None } }
+    /// Older versions of gVisor corrupt spliced bytes, and report no `EPOLLRDHUP`. So only Linux itself gets those shortcuts.
+    pub(super) fn new(is_linux: bool) -> Self {
+        Self {
+            buffer: vec![0; BUFFER_BYTES].into(),
+            pipe: if is_linux { open_pipe().ok() } else { None },
+            trusts_short_reads: is_linux,
+        }
     }
 
     /// Whether to splice the bytes that follow a read of this size.
