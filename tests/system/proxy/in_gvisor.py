@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 SERVER_PORT = 7001
 PROXY_PORT = 7002
-TIMEOUT_S = 60
+TIMEOUT_S = 30
 
 
 def start_proxy(home: str) -> None:
@@ -40,9 +40,26 @@ def transfer(sender: socket.socket, receiver: socket.socket) -> str:
         sender.sendall(sent)
         sender.shutdown(socket.SHUT_WR)
 
-    with ThreadPoolExecutor() as pool, receiver.makefile("rb") as reader:
+    received = bytearray()
+    with ThreadPoolExecutor() as pool:
         pool.submit(send)
-        return "intact" if reader.read() == sent else "corrupt"
+        try:
+            while data := receiver.recv(1 << 20):
+                received += data
+        except TimeoutError:
+            return f"hangs after {len(received)} of {len(sent)} bytes"
+    return "intact" if received == sent else "corrupt"
+
+
+def finish(sender: socket.socket, receiver: socket.socket) -> str:
+    """Sends a short message whose FIN arrives with its bytes."""
+    sender.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+    sender.sendall(b"x")
+    sender.shutdown(socket.SHUT_WR)
+    try:
+        return "clean end" if [receiver.recv(1), receiver.recv(1)] == [b"x", b""] else "corrupt"
+    except TimeoutError:
+        return "hangs"
 
 
 def abort(sender: socket.socket, receiver: socket.socket) -> str:
@@ -65,7 +82,7 @@ def main() -> None:
     start_proxy(sys.argv[1])
     results: dict[str, dict[str, str]] = {"direct": {}, "proxied": {}}
     for side, port in ("direct", SERVER_PORT), ("proxied", PROXY_PORT):
-        for action in (transfer, abort):
+        for action in (transfer, finish, abort):
             for sender in ("caller", "server"):
                 with socket.create_connection(("127.0.0.1", port)) as caller, listener.accept()[0] as server:
                     ends = (caller, server) if sender == "caller" else (server, caller)

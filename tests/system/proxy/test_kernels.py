@@ -41,6 +41,8 @@ def test_gvisor_gets_the_right_bytes_and_a_reset_stays_a_reset(sandbox):
     expected = {
         "transfer by the caller": "intact",
         "transfer by the server": "intact",
+        "finish by the caller": "clean end",
+        "finish by the server": "clean end",
         "abort by the caller": "reset",
         "abort by the server": "reset",
     }
