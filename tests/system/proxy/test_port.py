@@ -41,7 +41,7 @@ def test_proxy_warns_and_goes_on_if_the_ipv6_address_is_taken(cluster):
         proxy = Proxy(cluster.app, service.name, "", squatter.getsockname()[1])
         assert proxy.ask() == "a"
 
-    assert [line for line in proxy.log().splitlines() if "warn" in line.lower() and "::1" in line], proxy.log()
+    assert f"cannot listen on [::1]:{proxy.port}" in proxy.log()
 
 
 def test_host_without_ipv6_gets_no_warning(cluster):
@@ -50,7 +50,7 @@ def test_host_without_ipv6_gets_no_warning(cluster):
     proxy = cluster.service("only", cluster.a).proxy(address="")
 
     assert proxy.ask() == "a"
-    assert "warn" not in proxy.log().lower()
+    assert proxy.log() == f"forwarding 127.0.0.1:{proxy.port} to only\n"
 
 
 def test_stopping_proxy_serves_new_callers_for_two_seconds_and_open_connections_for_five(cluster):
@@ -78,4 +78,6 @@ def test_stopping_proxy_serves_new_callers_for_two_seconds_and_open_connections_
     assert proxy.process.wait(30) == 0
     # The caller that failed would repeat its request.
     assert a.received(service.port) == served
+    # The successor would otherwise find its predecessor's lines.
+    proxy.process.log.unlink()
     assert Proxy(cluster.app, service.name, proxy.address, proxy.port).ask() == "a"
