@@ -35,24 +35,19 @@ SILENCES = (faults.SERVER_CUT_OFF, faults.CALLER_CUT_OFF, faults.PATH_CUT, fault
 INTENDED = [
     Difference(
         (faults.SERVER_DIES,),
-        (Logger, Rsyslog),
+        (Rsyslog,),
         Harm.LOST,
-        1,
-        "Only a caller makes the proxy notice a server's death. That caller is accepted, and waits for at most 5 s.",
-    ),
-    Difference(
-        SILENCES,
-        (Logger,),
-        Harm.LOST,
-        1,
-        "The proxy accepts a caller before it can know that the server is out of reach.",
+        2,
+        "The first caller after a server's death is accepted, because only a caller makes the proxy notice. If it "
+        "stays connected and writes for less than 2 s, it seems to await a response, and is reset after 5 s.",
     ),
     Difference(
         (faults.SERVER_DIES, *SILENCES),
         (HttpClient,),
         Harm.REPEATED,
         1,
-        "That first caller may give up with a FIN, as a writer closes. Its request then arrives, and its retry too.",
+        "Such a first caller may give up and close. A proxy that was short of CPU meanwhile finds the request and the "
+        "FIN together, as from a caller that only writes, and delivers the request.",
     ),
     Difference(
         (faults.DRAIN, faults.SERVERS_AGENT_LEAVES),

@@ -79,16 +79,22 @@ def test_slow_only_instance_fails_no_connection(sandbox):
 
 
 @pytest.mark.release
-def test_request_of_a_caller_that_gave_up_is_not_delivered_after_five_seconds(cluster):
+def test_request_of_a_caller_that_gave_up_is_not_delivered_but_a_writers_line_is(cluster):
     a = cluster.a
     service = cluster.service("only", a)
     proxy = service.proxy()
     drop_port(a, service)
-    patient = proxy.connect()
-    patient.send("awaited")
-    impatient = {wait_s: proxy.connect() for wait_s in (0, 1, 6)}
-    for wait_s, connection in impatient.items():
-        connection.send(f"abandoned after {wait_s} s")
+    # All of them arrive before the proxy notices the outage.
+    with faults.frozen(proxy.process):
+        patient = proxy.connect()
+        patient.send("awaited")
+        writer = proxy.connect()
+        writer.send("wait for nothing")
+        writer.close()
+        impatient = {wait_s: proxy.connect() for wait_s in (1, 6)}
+        for wait_s, connection in impatient.items():
+            connection.send(f"abandoned after {wait_s} s")
+    poll("the proxy tries the server", lambda: cluster.app.sockets_to(service.port, "state", "syn-sent"))
 
     for wait_s, connection in impatient.items():
         hold_open({"patient": patient}, wait_s)
@@ -98,7 +104,7 @@ def test_request_of_a_caller_that_gave_up_is_not_delivered_after_five_seconds(cl
     assert patient.receive("awaited") == "a"
     poll("the attempts end", lambda: not cluster.app.sockets_to(service.port, "state", "syn-sent"))
     assert proxy.ask("last") == "a"
-    assert a.received(service.port) == ["awaited", "last"]
+    poll_equal("the requests", lambda: sorted(a.received(service.port)), ["awaited", "last", "wait for nothing"])
 
 
 @pytest.mark.release
@@ -133,7 +139,8 @@ def test_bytes_of_a_caller_that_writes_and_closes_reach_the_next_instance_once(c
 
     expected = [f"wait {line}" for line in connections]
     poll_equal("the requests on b", lambda: sorted(b.received(service.port)), expected)
-    assert cluster.app.sockets_to(service.port, "state", "syn-sent") == ""
+    # The proxy's tests of the silent instance take a few seconds. An attempt that it forgot would take two minutes.
+    poll("the attempts end", lambda: not cluster.app.sockets_to(service.port, "state", "syn-sent"), interval_s=0.25)
     assert a.received(service.port) == []
 
 
@@ -168,8 +175,10 @@ def test_listener_beyond_loopback_does_not_count_a_loopback_instance_as_a_replac
     states.send()
     hold_open(states.all, 6)
 
-    with pytest.raises(ConnectionRefusedError):
-        Connection(b.host, app.address, proxy.port)
+    # The first caller may be accepted, because it makes the proxy notice the outage.
+    with pytest.raises((ConnectionRefusedError, ConnectionResetError)):
+        Connection(b.host, app.address, proxy.port).ask()
+    poll_equal("the handshake", proxy.handshake, "refused")
     assert app.received(service.port) == []
 
 

@@ -30,6 +30,11 @@ def wait_until_refusing(proxy, since):
     assert time.monotonic() - since > HOLD_S - SLACK_S
 
 
+def wait_until_listening(proxy):
+    """Unlike a handshake, this cannot be what makes the proxy try its instances."""
+    poll("the port reopens", lambda: proxy.node.host.run("ss", "-Hltn", f"src 127.0.0.1:{proxy.port}"), interval_s=0.25)
+
+
 def assert_port_is_kept(proxy):
     assert [address for address in LOOPBACKS if proxy.node.can_listen(address, proxy.port)] == []
 
@@ -98,7 +103,7 @@ def proxy_that_starts_without_an_instance_accepts_nobody_until_there_is_one(clus
     assert proxy.ask() == cluster.a.name
 
 
-def port_reopens_once_a_refusing_instance_accepts_and_the_server_sees_no_probe(cluster):
+def port_reopens_once_a_refusing_instance_accepts(cluster):
     _, a, b = cluster.nodes
     service = cluster.service("pair", a, b)
     proxy = service.proxy(address="")
@@ -115,13 +120,33 @@ def port_reopens_once_a_refusing_instance_accepts_and_the_server_sees_no_probe(c
     assert service.returned() == {a.name, b.name}
 
     faults.filter_input(b.host, [])
-    poll(
-        "the port reopens without a caller", lambda: cluster.app.host.run("ss", "-Hltn", f"src 127.0.0.1:{proxy.port}")
-    )
-    connection = proxy.connect()
-    connection.send("count")
-    assert connection.socket.recv(100).decode() == f"{b.name} 1\n"
-    assert (a.received(service.port), b.received(service.port)) == ([], ["count"])
+    wait_until_listening(proxy)
+    assert proxy.ask() == b.name
+    assert (a.received(service.port), b.received(service.port)) == ([], ["hello"])
+
+
+def server_does_not_see_the_connections_with_which_the_proxy_tests_it(cluster):
+    a = cluster.a
+    service = cluster.service("only", a)
+    proxy = service.proxy()
+    counter = Connection(cluster.b.host, a.address, service.port)
+
+    def accepted():
+        counter.send("count")
+        return counter.socket.recv(100)
+
+    def outage_ends_unseen():
+        before = accepted()
+        refuse(a, cluster, service)
+        wait_for_resets({"first": proxy.connect()}, time.monotonic())
+        poll_equal("the handshake", proxy.handshake, "refused")
+        faults.filter_input(a.host, [])
+        wait_until_listening(proxy)
+        time.sleep(1)
+        return accepted() == before
+
+    # The kernel does complete the handshake if the proxy loses the CPU for 200 ms.
+    poll("an outage ends unseen", outage_ends_unseen, 60)
 
 
 def one_instance_that_accepts_keeps_the_port_open(cluster):
@@ -148,6 +173,23 @@ def first_caller_after_a_servers_death_is_served_if_the_server_returns(cluster):
     assert a.received(service.port) == ["order"]
 
 
+def line_of_a_first_caller_that_only_writes_is_kept_for_the_next_server(cluster):
+    a = cluster.a
+    service = cluster.service("only", a)
+    proxy = service.proxy()
+    refuse(a, cluster, service)
+
+    with faults.frozen(proxy.process):
+        first = proxy.connect()
+        first.send("wait for nothing")
+        first.close()
+    poll_equal("the handshake", proxy.handshake, "refused")
+    hold("the port refuses", lambda: proxy.handshake() == "refused", 2)
+    faults.filter_input(a.host, [])
+
+    poll_equal("the server's lines", lambda: a.received(service.port), ["wait for nothing"])
+
+
 def request_of_a_first_caller_that_has_reset_is_not_delivered(cluster):
     a = cluster.a
     service = cluster.service("only", a)
@@ -156,6 +198,7 @@ def request_of_a_first_caller_that_has_reset_is_not_delivered(cluster):
 
     first = proxy.connect()
     first.send("abandoned")
+    wait_until_closed(proxy)
     hold_open({"first": first}, 0.5)
     first.abort()
     faults.filter_input(a.host, [])
@@ -172,9 +215,11 @@ def request_of_a_first_caller_that_has_reset_is_not_delivered(cluster):
         caller_that_waits_in_connect_is_refused_and_never_accepted,
         short_outage_only_delays_connect,
         proxy_that_starts_without_an_instance_accepts_nobody_until_there_is_one,
-        port_reopens_once_a_refusing_instance_accepts_and_the_server_sees_no_probe,
+        port_reopens_once_a_refusing_instance_accepts,
+        server_does_not_see_the_connections_with_which_the_proxy_tests_it,
         one_instance_that_accepts_keeps_the_port_open,
         first_caller_after_a_servers_death_is_served_if_the_server_returns,
+        line_of_a_first_caller_that_only_writes_is_kept_for_the_next_server,
         request_of_a_first_caller_that_has_reset_is_not_delivered,
     ],
 )

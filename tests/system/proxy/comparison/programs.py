@@ -97,13 +97,13 @@ class Program(ABC):
                 connection.setsockopt(socket.IPPROTO_TCP, option, value)
         return connection
 
-    def _send(self, line: str) -> bool:
+    def _send(self, line: str, flags: int = 0) -> bool:
         """Connects if necessary, and returns whether the kernel took the line."""
         self._socket = self._socket or self._connect()
         if not self._socket:
             return False
         try:
-            self._socket.sendall(f"{line}\n".encode())
+            self._socket.sendall(f"{line}\n".encode(), flags)
         except OSError:
             self._note_end(is_clean=False)
             return False
@@ -208,7 +208,8 @@ class Logger(Sender):
         """Writes a line."""
         if phase is Phase.RECOVERY and self._is_done():
             return
-        if self._send(self._message(self._delivered)):
+        # The line then leaves with the FIN, so a busy machine cannot put a pause between them.
+        if self._send(self._message(self._delivered), socket.MSG_MORE):
             self._delivered += 1
         self._close()
 
