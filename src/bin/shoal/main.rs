@@ -13,6 +13,7 @@ mod registrar;
 #[cfg(target_os = "linux")]
 mod sandbox;
 mod screen;
+mod server_state;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use demo::DemoArgs;

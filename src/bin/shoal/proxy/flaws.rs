@@ -4,7 +4,7 @@
 //! streams finish, and an agent's crash or a check of the node leaves the server as it was. Only the reasons below end connections.
 
 use super::routes::PeerAddress;
-use crate::registrar::server_state::{is_about_server, is_stopping};
+use crate::server_state::{is_about_server, is_stopping};
 use shoal::client::{Check, Instance, RankedInstance};
 use shoal_protocol::model::phrases::TTL_EXPIRED;
 use shoal_protocol::model::{ALL_INSTANCES_KEY, CheckStatus, LISTENER_CHECK_PREFIX, PRIORITY_KEY};
@@ -120,8 +120,7 @@ mod tests {
     #[test]
     fn only_a_check_that_has_judged_the_server_is_a_flaw() {
         let (own, copy) = (check("http", json!({})), json!({"shoal-copied-from": "consul"}));
-        let copied =
-            check("consul:db:http", json!({"Notes": crate::registrar::server_state::OWN_CHECK_NOTE}));
+        let copied = check("consul:db:http", json!({"Notes": crate::server_state::OWN_CHECK_NOTE}));
         let stopping = check("pod", json!({"Output": "the pod is being deleted"}));
         for (cause, meta, checks, expected) in [
             ("critical", json!({}), json!([own]), Some(Critical)),

@@ -9,7 +9,6 @@ mod definition;
 pub(crate) mod instance;
 pub(crate) mod pods;
 mod registrations;
-pub(crate) mod server_state;
 pub(crate) mod settings;
 
 use crate::console::failure::CliFailure;

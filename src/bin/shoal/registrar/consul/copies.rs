@@ -9,7 +9,7 @@ use super::original::{Directory, HostListing};
 use crate::registrar::RegistrarPlan;
 use crate::registrar::definition::{CheckDefinition, DefinedCheckKind, InstanceDefinition};
 use crate::registrar::instance::{ReportedState, STATE_TTL, WantedInstance, default_port};
-use crate::registrar::server_state::OWN_CHECK_NOTE;
+use crate::server_state::OWN_CHECK_NOTE;
 use serde_json::Value;
 use shoal::client::Check;
 use shoal_protocol::model::phrases::TTL_EXPIRED;

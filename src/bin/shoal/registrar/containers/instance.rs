@@ -5,8 +5,8 @@ use super::container::Container;
 use super::ports::{Port, Protocol, places};
 use super::traefik;
 use crate::registrar::instance::{InstanceDraft, ReachedAt, ReportedState, WantedInstance};
-use crate::registrar::server_state::CONTAINER_STOPPING;
 use crate::registrar::settings::LabelSettings;
+use crate::server_state::CONTAINER_STOPPING;
 use shoal_protocol::model::{CheckStatus, RegistrarKind};
 
 /// Maximum number of ports of a container that names none of them. Programs for telephony publish thousands of

@@ -7,8 +7,8 @@ use shoal::client::{Check, Instance};
 use shoal_protocol::model::{COPY_MARK, CheckStatus};
 
 /// The outputs of the check of an instance that is being stopped.
-pub(super) const POD_STOPPING: &str = "the pod is being deleted";
-pub(super) const CONTAINER_STOPPING: &str = "the container is being stopped";
+pub(crate) const POD_STOPPING: &str = "the pod is being deleted";
+pub(crate) const CONTAINER_STOPPING: &str = "the container is being stopped";
 /// The notes of a copied check that belongs to the original instance, and is neither its node's nor a maintenance.
 pub(crate) const OWN_CHECK_NOTE: &str = "A health check of the original instance";
 
