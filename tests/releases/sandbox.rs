@@ -35,7 +35,9 @@ fn lost_fields(path: &str, before: &Value, now: &Value) -> Vec<String> {
             .iter()
             .flat_map(|(name, value)| lost_fields(&format!("{path}.{name}"), value, &now[name]))
             .collect(),
-        (Value::Array(before), Value::Array(_)) => lost_fields(&format!("{path}[]"), &before[0], &now[0]),
+        (Value::Array(before), Value::Array(_)) if !before.is_empty() => {
+            lost_fields(&format!("{path}[]"), &before[0], &now[0])
+        }
         _ if mem::discriminant(before) == mem::discriminant(now) => Vec::new(),
         _ => vec![format!("{path} was {before} and is {now}")],
     }

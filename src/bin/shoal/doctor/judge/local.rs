@@ -143,7 +143,7 @@ mod tests {
                 });
                 let report = serde_json::json!({
                     "service": "db", "health": "healthy", "since_unix_ms": 0, "reason": "", "instances": usable, "usable": usable,
-                    "single_writer": false, "drained": false,
+                    "returned": usable, "single_writer": false, "drained": false,
                 });
                 facts.services.push(serde_json::from_value(report).expect("is a report"));
             };
