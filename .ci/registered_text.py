@@ -117,12 +117,14 @@ def instance(chance: random.Random, service: str) -> dict[str, Any]:
             "Weights": weights,
         },
         "Checks": [{"CheckID": "c", "Status": chance.choice(["passing", "warning"])}],
+        "Verdict": "usable",
     }
 
 
 def failing_instance(service: str) -> dict[str, Any]:
     """An agent lists no service without an instance. Templates would read such a name as `TAG.NAME@CLUSTER`."""
-    return instance(random.Random(0), service) | {"Checks": [{"CheckID": "c", "Status": "critical"}]}
+    failure = {"Checks": [{"CheckID": "c", "Status": "critical"}], "Verdict": "excluded"}
+    return instance(random.Random(0), service) | failure
 
 
 def services(chance: random.Random) -> dict[str, list[dict[str, Any]]]:
