@@ -5,20 +5,23 @@ The argument is a directory for the agent.
 
 import json
 import os
+import signal
 import socket
 import struct
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 SERVER_PORT = 7001
 PROXY_PORT = 7002
 TIMEOUT_S = 30
 
 
-def start_proxy(home: str) -> None:
-    """Returns once the proxy listens."""
+def start_proxy(home: str) -> int:
+    """Returns the proxy's process ID once it listens."""
     os.environ["SHOAL_SOCKET"] = f"{home}/agent.sock"
     flags = ["--bind=127.0.0.1", f"--socket={home}/agent.sock", f"--data-dir={home}/data"]
     subprocess.Popen(["shoal", "agent", *flags], stdout=sys.stderr)
@@ -30,6 +33,7 @@ def start_proxy(home: str) -> None:
     proxy = subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     assert proxy.stdout
     assert any("forwarding" in line for line in proxy.stdout), "the proxy does not start"
+    return proxy.pid
 
 
 def transfer(sender: socket.socket, receiver: socket.socket) -> str:
@@ -51,11 +55,13 @@ def transfer(sender: socket.socket, receiver: socket.socket) -> str:
     return "intact" if received == sent else "corrupt"
 
 
-def finish(sender: socket.socket, receiver: socket.socket) -> str:
-    """Sends a short message whose FIN arrives with its bytes."""
-    sender.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+def finish(proxy: int, sender: socket.socket, receiver: socket.socket) -> str:
+    """Sends a short message while the proxy is suspended, so that it finds the bytes and the FIN together."""
+    os.kill(proxy, signal.SIGSTOP)
+    os.waitpid(proxy, os.WUNTRACED)
     sender.sendall(b"x")
     sender.shutdown(socket.SHUT_WR)
+    os.kill(proxy, signal.SIGCONT)
     try:
         return "clean end" if [receiver.recv(1), receiver.recv(1)] == [b"x", b""] else "corrupt"
     except TimeoutError:
@@ -79,14 +85,18 @@ def main() -> None:
     """Tries each action in both directions, on a new connection."""
     socket.setdefaulttimeout(TIMEOUT_S)
     listener = socket.create_server(("127.0.0.1", SERVER_PORT))
-    start_proxy(sys.argv[1])
+    actions: dict[str, Callable[[socket.socket, socket.socket], str]] = {
+        "transfer": transfer,
+        "finish": partial(finish, start_proxy(sys.argv[1])),
+        "abort": abort,
+    }
     results: dict[str, dict[str, str]] = {"direct": {}, "proxied": {}}
     for side, port in ("direct", SERVER_PORT), ("proxied", PROXY_PORT):
-        for action in (transfer, finish, abort):
+        for name, action in actions.items():
             for sender in ("caller", "server"):
                 with socket.create_connection(("127.0.0.1", port)) as caller, listener.accept()[0] as server:
                     ends = (caller, server) if sender == "caller" else (server, caller)
-                    results[side][f"{action.__name__} by the {sender}"] = action(*ends)
+                    results[side][f"{name} by the {sender}"] = action(*ends)
     print(json.dumps(results))
 
 
