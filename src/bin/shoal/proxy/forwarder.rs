@@ -7,7 +7,7 @@ use super::dial::{ATTEMPTS_MAX, DialedServer, PendingDial};
 use super::errands::{ErrandSender, PeerAnswer};
 use super::failover::Failovers;
 use super::link::{ByteLink, ByteLinkState, LinkEnd};
-use super::listener::{PORT_KEPT_FOR, PortState, ProxyListener};
+use super::listener::{PORT_KEPT_FOR, PortAdmission, ProxyListener};
 use super::log::ProxyLog;
 use super::outage::{InstanceTestResult, OUTAGE_WAIT};
 use super::peers::ProxyPeers;
@@ -143,7 +143,7 @@ pub(super) fn start(
     let (poll, (sender, inputs)) = (Poll::new()?, mpsc::channel());
     let waker = Arc::new(Waker::new(poll.registry(), INPUTS)?);
     let mut listener = listener;
-    let state = if routes.candidates.is_empty() { PortState::Waiting } else { PortState::Open };
+    let state = if routes.candidates.is_empty() { PortAdmission::Waiting } else { PortAdmission::Open };
     listener.set_state(state).map_err(io::Error::other)?;
     listener.register(poll.registry(), LISTENER)?;
     let (ended, result) = oneshot::channel();
@@ -274,24 +274,23 @@ impl Forwarder {
         self.destinations.watch_for_outage(now);
         self.report_outage(now);
         let wanted = self.destinations.outage.port_state(now);
-        if self
-            .stop
-            .is_some_and(|stop| now >= stop.port || self.connections.is_empty() || wanted != PortState::Open)
-        {
+        if self.stop.is_some_and(|stop| {
+            now >= stop.port || self.connections.is_empty() || wanted != PortAdmission::Open
+        }) {
             // A caller that arrives from now on repeats its SYN, which a successor can answer.
-            self.set_port_state(PortState::Waiting, now);
+            self.set_port_state(PortAdmission::Waiting, now);
             self.accept_queued_callers(now);
             self.listener.close();
         } else if self.listener.state() != Some(wanted) {
             self.set_port_state(wanted, now);
-            if self.listener.state() == Some(PortState::Open) {
+            if self.listener.state() == Some(PortAdmission::Open) {
                 // The callers that were accepted earlier must not wait for a timer.
                 self.next_sweep = now;
             }
         }
     }
 
-    fn set_port_state(&mut self, state: PortState, now: Instant) {
+    fn set_port_state(&mut self, state: PortAdmission, now: Instant) {
         self.accept_queued_callers(now);
         if let Err(why) = self.listener.set_state(state) {
             self.complain(now, || why);

@@ -1,7 +1,7 @@
 //! The proxy's port.
 //!
 //! The kernel completes a handshake before the proxy hears of it, and the caller then believes that a server has its bytes. So
-//! during an outage the port itself makes callers wait, or refuses them ([`PortState`]). It stays bound throughout, because another
+//! during an outage the port itself makes callers wait, or refuses them ([`PortAdmission`]). It stays bound throughout, because another
 //! user could otherwise take it, and receive the callers' passwords.
 
 use super::sockets::{drop_packets, nonblocking_socket, prepare};
@@ -48,7 +48,7 @@ impl ListenAddress {
 
 /// What happens to a new caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum PortState {
+pub(super) enum PortAdmission {
     Open,
     /// Its SYN is dropped, so its kernel repeats that about every second. A kernel that cannot drop it accepts the caller.
     Waiting,
@@ -61,7 +61,7 @@ pub(crate) struct ProxyListener {
     /// The first has the address that the proxy reports. There is none once the port is closed.
     sockets: Vec<PortSocket>,
     /// `None` before the first [`Self::set_state`].
-    state: Option<PortState>,
+    state: Option<PortAdmission>,
     /// The sockets take turns, so that neither starves the other's callers.
     turn: usize,
 }
@@ -142,12 +142,12 @@ impl ProxyListener {
         Ok(None)
     }
 
-    pub(super) const fn state(&self) -> Option<PortState> {
+    pub(super) const fn state(&self) -> Option<PortAdmission> {
         self.state
     }
 
     /// Refusing resets the callers that are still queued, so accept those first.
-    pub(super) fn set_state(&mut self, state: PortState) -> Result<(), String> {
+    pub(super) fn set_state(&mut self, state: PortAdmission) -> Result<(), String> {
         self.state = None;
         for port in &mut self.sockets {
             port.set_state(state).map_err(|error| explain(port.address, &error))?;
@@ -207,12 +207,12 @@ impl PortSocket {
         Ok(Some(stream))
     }
 
-    fn set_state(&mut self, state: PortState) -> io::Result<()> {
-        let is_closed = state != PortState::Open;
+    fn set_state(&mut self, state: PortAdmission) -> io::Result<()> {
+        let is_closed = state != PortAdmission::Open;
         drop_packets(&self.socket, self.address.is_ipv6(), is_closed).ok();
         self.has_ever_dropped_packets |= is_closed;
         let socket = SockRef::from(&self.socket);
-        if state != PortState::Refusing {
+        if state != PortAdmission::Refusing {
             if !self.is_listening {
                 // Open connections have the port too.
                 socket.set_reuse_address(true)?;
@@ -265,7 +265,7 @@ mod tests {
     #[tokio::test]
     #[cfg(target_os = "linux")]
     async fn port_stays_taken_and_completes_a_handshake_only_while_it_is_open() {
-        use PortState::{Open, Refusing, Waiting};
+        use PortAdmission::{Open, Refusing, Waiting};
         let mut listener = ProxyListener::bind(ListenAddress::parse("0").unwrap(), drop).await.unwrap();
 
         // Each state follows each other one.

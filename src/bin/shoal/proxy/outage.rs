@@ -8,7 +8,7 @@
 //! Callers wait at first, which hides a restart, and are refused after that. While an instance is merely silent they keep
 //! waiting, as they would directly.
 
-use super::listener::PortState;
+use super::listener::PortAdmission;
 use super::routes::PeerAddress;
 use shoal::client::Endpoint;
 use std::collections::{BTreeSet, VecDeque};
@@ -216,19 +216,22 @@ impl OutageWatch {
         self.search.as_ref()?.last_failure.as_deref().filter(|_| !self.candidates.is_empty())
     }
 
-    pub(super) fn port_state(&self, now: Instant) -> PortState {
+    pub(super) fn port_state(&self, now: Instant) -> PortAdmission {
         let is_silent = self.search.as_ref().is_some_and(|search| !search.silent.is_empty());
         let has_new_instance = self.pending.iter().any(|test| test.is_wanted && !test.is_repeated);
         match self.since {
-            None => PortState::Open,
-            Some(since) if is_silent || has_new_instance || now < since + OUTAGE_WAIT => PortState::Waiting,
-            Some(_) => PortState::Refusing,
+            None => PortAdmission::Open,
+            Some(since) if is_silent || has_new_instance || now < since + OUTAGE_WAIT => {
+                PortAdmission::Waiting
+            }
+            Some(_) => PortAdmission::Refusing,
         }
     }
 
     /// Whether time alone can change anything.
     pub(super) fn needs_time(&self, now: Instant) -> bool {
-        self.search.is_some() && (!self.candidates.is_empty() || self.port_state(now) != PortState::Refusing)
+        self.search.is_some()
+            && (!self.candidates.is_empty() || self.port_state(now) != PortAdmission::Refusing)
     }
 }
 
@@ -281,7 +284,7 @@ mod tests {
         }
 
         /// Returns the port's state after each step.
-        fn run(&mut self, duration: Duration) -> Vec<PortState> {
+        fn run(&mut self, duration: Duration) -> Vec<PortAdmission> {
             let (end, mut states) = (self.now + duration, Vec::new());
             while self.now < end {
                 for (number, result, _) in self.running.extract_if(.., |(.., at)| *at <= self.now) {
@@ -310,14 +313,17 @@ mod tests {
     fn callers_wait_for_five_seconds_and_are_refused_until_an_instance_accepts() {
         let mut service = Service::new();
         let states = service.run(Duration::from_secs(6));
-        assert_eq!(states, [[PortState::Waiting; 100].as_slice(), &[PortState::Refusing; 20]].concat());
+        assert_eq!(
+            states,
+            [[PortAdmission::Waiting; 100].as_slice(), &[PortAdmission::Refusing; 20]].concat()
+        );
         assert!(!service.watch.needs_time(service.now));
 
         service.set(&[Server::Refuses]);
-        assert!(!service.run(Duration::from_secs(1)).contains(&PortState::Open));
+        assert!(!service.run(Duration::from_secs(1)).contains(&PortAdmission::Open));
         service.set(&[Server::Accepts]);
 
-        assert_eq!(service.run(STEP * 5).last(), Some(&PortState::Open));
+        assert_eq!(service.run(STEP * 5).last(), Some(&PortAdmission::Open));
     }
 
     #[test]
@@ -325,12 +331,12 @@ mod tests {
         let (mut service, mut servers) = (Service::new(), vec![Server::Silent; 40]);
         service.set(&servers);
         service.watch.note_doubt();
-        assert_eq!(service.run(Duration::from_secs(30)).last(), Some(&PortState::Waiting));
+        assert_eq!(service.run(Duration::from_secs(30)).last(), Some(&PortAdmission::Waiting));
 
         servers.push(Server::Accepts);
         service.set(&servers);
 
-        assert_eq!(service.run(STEP * 2).last(), Some(&PortState::Open));
+        assert_eq!(service.run(STEP * 2).last(), Some(&PortAdmission::Open));
     }
 
     #[test]
@@ -353,15 +359,18 @@ mod tests {
 
                 let context = format!("seed {seed}: {servers:?}");
                 if servers.contains(&Server::Accepts) {
-                    assert_eq!(states.last(), Some(&PortState::Open), "{context}");
-                    assert!(!was_calm || states.iter().all(|state| *state == PortState::Open), "{context}");
+                    assert_eq!(states.last(), Some(&PortAdmission::Open), "{context}");
+                    assert!(
+                        !was_calm || states.iter().all(|state| *state == PortAdmission::Open),
+                        "{context}"
+                    );
                     let tests = service.tests;
                     service.run(Duration::from_secs(5));
                     assert_eq!(service.tests, tests, "a healthy service gets no tests; {context}");
                 } else if servers.contains(&Server::Silent) {
-                    assert_eq!(states.last(), Some(&PortState::Waiting), "{context}");
+                    assert_eq!(states.last(), Some(&PortAdmission::Waiting), "{context}");
                 } else {
-                    assert_eq!(states.last(), Some(&PortState::Refusing), "{context}");
+                    assert_eq!(states.last(), Some(&PortAdmission::Refusing), "{context}");
                 }
             }
         }
