@@ -58,7 +58,7 @@ pub(super) fn flaws_of(
     found.into_iter().filter_map(|(peer, flaw)| Some((peer, flaw?))).collect()
 }
 
-/// `priorities` are those of the instances that new connections go to. It is empty if all instances are equals.
+/// `priorities` has the priority of each instance that gets new connections. It is empty if lookups ignore priorities.
 fn flaw_of(ranked: &RankedInstance, priorities: &BTreeSet<u16>) -> Option<InstanceFlaw> {
     let is_drained = ranked.cause == Some(InstanceCause::Maintenance) || is_stopping(&ranked.instance);
     if is_drained {
@@ -100,7 +100,7 @@ mod tests {
     use InstanceFlaw::{Critical, Relieved, Standby, Untagged};
     use serde_json::{Value, json};
 
-    /// `fields` are those of `?ranked`.
+    /// `fields` holds what `?ranked` adds to an instance.
     fn instance(port: u16, meta: Value, fields: Value) -> RankedInstance {
         let mut entry = json!({"Node": {"Address": "10.0.0.1"}, "Service": {"Service": "db", "Port": port, "Meta": meta}, "Verdict": "usable"});
         entry.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
