@@ -83,9 +83,7 @@ pub use prepared_query::PreparedQuery;
 pub use reach::HostPort;
 pub use registrars::{REPLACED_OUTPUT, RegistrarKind, RegistrarTrouble, STATE_TTL};
 pub use secrets::{names_secret, without_keys, without_passwords};
-pub use service::{
-    Port, ServiceDefinition, ServiceRecord, TaggedAddress, Weights, names_role, names_version,
-};
+pub use service::{Port, ServiceDefinition, ServiceRecord, TaggedAddress, Weights};
 pub use shoal_types::api::{
     CrashCause, CrashReport, HealthReport, MIGRATION_CUT_OFF_MS, RestartForecast, ReturnedCounts, Routing,
     ServiceHealth, WriterReport, phrases,

@@ -88,17 +88,3 @@ pub struct ServiceDefinition {
     /// The checks of the instance. Each has the instance's id as `service_id`.
     pub checks: Vec<CheckDefinition>,
 }
-
-/// Whether the metadata with this key says which data an instance serves.
-pub fn names_role(key: &str) -> bool {
-    let key = key.to_ascii_lowercase();
-    ["shard", "partition", "role"].iter().any(|word| key.contains(word))
-}
-
-/// Whether a tag is expected to change in a deployment. Any other tag can name a shard or a role.
-pub fn names_version(tag: &str) -> bool {
-    let tag = tag.to_ascii_lowercase();
-    let number =
-        tag.strip_prefix('v').is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
-    number || tag.starts_with("version") || ["blue", "green"].contains(&tag.as_str())
-}

@@ -17,7 +17,6 @@ mod observations;
 mod outages;
 mod protection;
 mod removals;
-mod turnover;
 mod unhealthy;
 mod values;
 mod withdrawal_limit;

@@ -106,7 +106,7 @@ impl ViewBuilder {
         };
         let node = self.next.nodes.get(&**name).expect("only checks of shown nodes are edited");
         let Some(shown) = node.instances.get(id) else { return };
-        let (mut instance, was_established) = ((**shown).clone(), shown.is_established());
+        let mut instance = (**shown).clone();
         match edit {
             Edit::Put(check) => instance.checks.insert((*check).clone()),
             Edit::Remove(id) => instance.checks.remove(id),
@@ -122,10 +122,6 @@ impl ViewBuilder {
                 (service.index, service.outputs_revision) = (at_service, revision);
             });
             return;
-        }
-        // The checks of an instance that is being deleted can go first.
-        if !was_established && instance.is_established() && matches!(edit, Edit::Put(_)) {
-            self.note_start(&folded, &instance);
         }
         let stamp = self.stamp();
         self.store_instance(name, &folded, &instance, stamp);

@@ -51,7 +51,7 @@ impl ViewBuilder {
         let node = self.next.nodes.get(&**name).expect("instances are added to shown nodes");
         let node = Arc::clone(&node.folded);
         let instance = Arc::new(Instance { record, node, checks, create_index: stamp, modify_index: stamp });
-        self.note_addition(key, &folded, &instance);
+        self.note_addition(key, &instance);
         self.store_on_node(name, &instance, stamp);
         self.edit_service(&folded, |service| {
             service.put(&instance, stamp);

@@ -2,15 +2,10 @@
 
 use super::ViewBuilder;
 use super::late_crashes::UnexplainedRemovals;
-use super::turnover::{RecentTurnover, SuccessorFitness};
-use crate::model::{
-    CrashCause, Generation, Health, InstanceId, LISTENER_CHECK_PREFIX, MemberStatus, NodeKey, NodeName,
-    names_role, names_version,
-};
+use crate::model::{CrashCause, Generation, Health, InstanceId, MemberStatus, NodeKey, NodeName};
 use crate::view::losses::{EndKind, InstanceEnd};
 use crate::view::table::{Check, Folded, Instance, fold};
-use crate::view::{CallerPlace, EventName, InstanceVerdict, View};
-use std::collections::BTreeSet;
+use crate::view::{EventName, View};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,8 +47,6 @@ pub(super) struct RemovedInstance {
     pub(super) node: NodeName,
     was_last: bool,
     was_drained: bool,
-    /// It had just been added to its host, as a new version is.
-    was_new: bool,
     /// It has counted as a stop already.
     is_late: bool,
     /// Why it was removed from a node that stays, unless it was deregistered.
@@ -68,7 +61,6 @@ pub(super) struct InstanceRemovals {
     unexplained: UnexplainedRemovals,
     /// The instances whose heartbeats have stopped since the last publication.
     expired: Vec<InstanceEnd>,
-    turnover: RecentTurnover,
 }
 
 /// What a removal means for a service that it leaves without a primary.
@@ -152,25 +144,10 @@ impl ViewBuilder {
         }
     }
 
-    pub(super) fn note_addition(&mut self, owner: NodeKey, service: &Folded, instance: &Instance) {
+    pub(super) fn note_addition(&mut self, owner: NodeKey, instance: &Instance) {
         let Some(removals) = &mut self.removals else { return };
         // A crash list that names this ID later is about this instance.
         removals.unexplained.forget(owner, instance.record.id());
-        if self.next.catalog_state().is_ready() {
-            removals.turnover.note_added(service, instance, self.unix_ms);
-        }
-        if instance.is_established() {
-            self.note_start(service, instance);
-        }
-    }
-
-    /// Call this when `instance` becomes established.
-    pub(super) fn note_start(&mut self, service: &Folded, instance: &Instance) {
-        let Some(removals) = self.removals.as_mut().filter(|_| self.next.catalog_state().is_ready()) else {
-            return;
-        };
-        let replaces_crash = self.next.losses.get(service).is_some_and(|losses| losses.crashes.open() > 0);
-        removals.turnover.note_started(service, instance, replaces_crash, self.unix_ms);
     }
 
     /// Call this before the TTL of the `instance` on the node `name` is shown as expired.
@@ -181,24 +158,7 @@ impl ViewBuilder {
             return;
         }
         let service = fold(instance.record.name());
-        let fitness = |id: &str| match node.instances.get(id) {
-            Some(other) if role_of(other) != role_of(instance) => SuccessorFitness::OtherRole,
-            Some(other)
-                if InstanceVerdict::new(node, other, CallerPlace::SameHost).is_usable()
-                    && other.record.priority() <= instance.record.priority() =>
-            {
-                SuccessorFitness::Ready
-            }
-            Some(_) | None => SuccessorFitness::NotReady,
-        };
-        let listener =
-            instance.checks.values().find(|check| check.record.id().starts_with(LISTENER_CHECK_PREFIX));
-        let withdrawn_ms = listener.and_then(|check| self.next.trouble_since(node, check));
-        let handover =
-            removals.turnover.note_expired(&service, instance, withdrawn_ms, fitness, self.unix_ms);
-        let kind = if let Some(replaced) = handover {
-            replaced
-        } else if node.instance_health(instance) == Health::Maintenance {
+        let kind = if node.instance_health(instance) == Health::Maintenance {
             EndKind::Stop
         } else {
             EndKind::Crash(CrashCause::NoHeartbeat)
@@ -223,7 +183,6 @@ impl ViewBuilder {
             node: node.record.name.clone(),
             was_last: self.next.size_of(service) == 1,
             was_drained: node.instance_health(instance) == Health::Maintenance,
-            was_new: removals.turnover.note_removed(service, instance, self.unix_ms),
             is_late: false,
             loss: has_timed_out.then_some(InstanceLoss::StayedCritical),
         });
@@ -269,14 +228,10 @@ impl ViewBuilder {
     /// What a removal means for the number of instances that its service needs.
     fn end_of(&self, removed: &RemovedInstance, loss: Option<InstanceLoss>) -> Option<InstanceEnd> {
         let RemovedInstance { service, instance, .. } = removed;
-        // A broken version does not end by SIGKILL, but a young worker that runs out of memory does.
-        let was_killed = matches!(loss, Some(InstanceLoss::Crashed(CrashCause::Signal(9))));
-        let is_failed_deployment =
-            || removed.was_new && !was_killed && self.next.established_on(&instance.node, service) > 0;
         let kind = match loss {
             None if !instance.is_established() => EndKind::CleanUp,
             Some(_) if !instance.is_established() => return None,
-            Some(InstanceLoss::Crashed(cause)) if !removed.was_drained && !is_failed_deployment() => {
+            Some(InstanceLoss::Crashed(cause)) if !removed.was_drained => {
                 if removed.is_late {
                     EndKind::LateCrash(cause)
                 } else {
@@ -318,15 +273,7 @@ impl ViewBuilder {
 
     pub(super) fn expire_removals(&mut self) {
         if let Some(removals) = &mut self.removals {
-            removals.turnover.expire(self.unix_ms);
             removals.unexplained.expire(self.unix_ms);
         }
     }
-}
-
-/// The tags and metadata that two versions of one instance have in common.
-fn role_of(instance: &Instance) -> (BTreeSet<String>, Vec<(&str, &str)>) {
-    let record = instance.record.read();
-    let tags = record.tags.iter().filter(|tag| !names_version(tag)).map(|tag| tag.to_ascii_lowercase());
-    (tags.collect(), record.meta.into_iter().filter(|(key, _)| names_role(key)).collect())
 }

@@ -31,11 +31,6 @@ pub(in crate::view) enum EndKind {
     /// It was mistaken for a stop at first.
     LateCrash(CrashCause),
     Stop,
-    /// Its heartbeats have stopped after a newer instance took its place. If it had gone before that one started, this may be a
-    /// supervisor's restart on another port, which counts towards a crash loop of the instance that the series began with.
-    Replaced {
-        restart_of: Option<String>,
-    },
     /// Somebody has deregistered an instance that was not established.
     CleanUp,
 }
@@ -168,21 +163,21 @@ impl ServiceCrashes {
     pub(in crate::view) fn apply(&mut self, end: InstanceEnd, view: &View, now_ms: u64) {
         let InstanceEnd { service, node, id, kind } = end;
         let host = fold(node.as_str());
-        let report = |id: &str, cause: CrashCause| CrashReport {
+        let report = |cause: CrashCause| CrashReport {
             node: node.to_string(),
-            id: id.to_owned(),
+            id: id.clone(),
             cause: cause.to_string(),
             since_unix_ms: now_ms,
         };
-        match &kind {
+        match kind {
             EndKind::Crash(cause) => {
-                self.note_crash(&host, report(&id, *cause), Some(CrashState::Open));
+                self.note_crash(&host, report(cause));
                 for (_, left) in self.stops.iter_mut().filter(|(stopped, _)| *stopped == host) {
                     *left = left.saturating_sub(1);
                 }
             }
             EndKind::LateCrash(cause) => {
-                self.note_crash(&host, report(&id, *cause), Some(CrashState::Open));
+                self.note_crash(&host, report(cause));
                 // The host's numbers lack the instance already, so only its stop is taken back. The first has most left.
                 self.needed += 1;
                 if let Some(position) = self.stops.iter().position(|(stopped, _)| *stopped == host) {
@@ -190,20 +185,6 @@ impl ServiceCrashes {
                 }
             }
             EndKind::Stop => self.note_stop(host, &service, view),
-            EndKind::Replaced { restart_of } => {
-                if let Some(first_id) = restart_of {
-                    self.note_crash(&host, report(first_id, CrashCause::NoHeartbeat), None);
-                }
-                match self.instances.get((&host, &id)).cloned() {
-                    Some(entry) => self.set_state(&entry, CrashState::Retired),
-                    None => self.push(InstanceCrash {
-                        report: report(&id, CrashCause::NoHeartbeat),
-                        state: CrashState::Retired,
-                        recent_ms: Vec::new(),
-                    }),
-                }
-                self.note_stop(host, &service, view);
-            }
             EndKind::CleanUp => {
                 if let Some(entry) = self.instances.get((&host, &id)).cloned() {
                     self.end_entry(&entry, |_| true);
@@ -212,14 +193,12 @@ impl ServiceCrashes {
         }
     }
 
-    /// Without a `state`, the crash counts only towards a loop.
-    fn note_crash(&mut self, host: &str, report: CrashReport, state: Option<CrashState>) {
+    fn note_crash(&mut self, host: &str, report: CrashReport) {
         let known = self.instances.get((host, &report.id)).map(|entry| &entry.crash);
-        let state = state.or(known.map(|crash| crash.state)).unwrap_or(CrashState::Closed);
         let earlier = known.map_or(&[][..], |crash| &crash.recent_ms);
         let kept = &earlier[earlier.len().saturating_sub(LOOP_COUNTED_MAX - 1)..];
         let recent_ms = [kept, &[report.since_unix_ms]].concat();
-        self.push(InstanceCrash { report, state, recent_ms });
+        self.push(InstanceCrash { report, state: CrashState::Open, recent_ms });
     }
 
     fn note_stop(&mut self, host: Folded, service: &str, view: &View) {

@@ -60,12 +60,6 @@ impl Shop {
         self.stop(node, id);
     }
 
-    /// The listener watch is quicker than the TTL.
-    fn lose_listener(&mut self, node: &str, id: &str) {
-        self.world.check(node, check_record(&format!("_listener:{id}"), Some(id), CheckStatus::Critical, ""));
-        self.world.publish();
-    }
-
     fn expire(&mut self, node: &str, id: &str) {
         self.report(node, id, CheckStatus::Critical, TTL_EXPIRED);
     }
@@ -120,13 +114,16 @@ fn crashes_are_named_until_any_host_replaces_them() {
 }
 
 #[test]
-fn new_version_that_fails_alongside_the_old_one_is_no_crash() {
+fn new_version_that_fails_has_crashed_only_if_it_was_ready() {
     let mut shop = Shop::with(&["n1"]);
-    for launch in [Shop::launch, Shop::start] {
-        launch(&mut shop, "n1", "green");
-        shop.crash("n1", "green");
-        assert_eq!(shop.crashed(), [""; 0]);
-    }
+
+    shop.launch("n1", "green");
+    shop.crash("n1", "green");
+    assert_eq!(shop.crashed(), [""; 0]);
+
+    shop.start("n1", "green");
+    shop.crash("n1", "green");
+    assert_eq!(shop.crashed(), ["n1"]);
 }
 
 #[test]
@@ -343,107 +340,36 @@ fn many_instances_in_a_crash_loop_degrade_their_service() {
     assert_eq!(shop.crashed().len(), 200);
 }
 
-/// Each version has the same number of workers, and its processes end without deregistering.
+/// The same events happen three times: with the words that deployments use, with other words, and at another pace.
 #[test]
-fn deployments_are_no_crashes_but_a_further_death_is() {
-    for seed in shoal_testkit::seeds(0..200) {
+fn neither_spelling_nor_timing_changes_the_health() {
+    const SPELLINGS: [[&str; 6]; 2] =
+        [["v1", "v2", "blue", "green", "shard", "role"], ["3f2a9c1", "b71d04e", "east", "west", "a", "b"]];
+    let run = |seed: u64, words: [&str; 6], pause_s: u64| {
         let (mut rng, mut shop) = (SmallRng::seed_from_u64(seed), Shop::with(&["n1"]));
-        let (workers, versions) = (rng.random_range(1..4), rng.random_range(2..4));
-        // Later versions reuse the IDs of earlier ones, which are still registered.
-        let ids = |version: u32| Vec::from_iter((0..workers).map(|n| format!("{}-{n}", version % versions)));
-        let start = |shop: &mut Shop, id: &str, version| {
-            if version < versions {
-                shop.launch("n2", id);
+        let (mut running, mut seen) = (Vec::<(&str, String)>::new(), Vec::new());
+        for step in 0..20 {
+            if running.is_empty() || rng.random() {
+                let (node, id) = (NODES[rng.random_range(1..3)], step.to_string());
+                let mut record = service_record(&id, "web", &[words[rng.random_range(0..4)]], 80);
+                record.meta.insert(words[rng.random_range(4..6)].to_owned(), (step % 2).to_string());
+                shop.report(node, &id, CheckStatus::Critical, "");
+                shop.world.service(node, record);
+                shop.report(node, &id, CheckStatus::Passing, "");
+                running.push((node, id));
+            } else {
+                let (node, id) = running.remove(rng.random_range(0..running.len()));
+                [Shop::stop, Shop::crash, Shop::expire][rng.random_range(0..3)](&mut shop, node, &id);
             }
-            shop.report("n2", id, CheckStatus::Passing, "");
-        };
-        ids(0).iter().for_each(|id| start(&mut shop, id, 0));
-        let last = rng.random_range(0..6);
-        for version in 1..=last {
-            let alone_s = [2, 30, 600][rng.random_range(0..3)];
-            shop.wait_s(alone_s);
-            let at_once = if rng.random() { 1 } else { workers };
-            for (old, new) in ids(version - 1).chunks(at_once).zip(ids(version).chunks(at_once)) {
-                new.iter().for_each(|id| start(&mut shop, id, version));
-                shop.wait_s(if at_once == 1 { 0 } else { rng.random_range(0..alone_s.min(100) + 10) });
-                old.iter().for_each(|id| shop.expire("n2", id));
-                assert_eq!(shop.crashed(), [""; 0], "seed {seed}, version {version}");
-            }
+            shop.wait_s(pause_s);
+            seen.push(shop.crashed());
         }
-        shop.wait_s([0, 30, 600][rng.random_range(0..3)]);
-
-        shop.expire("n2", &ids(last)[rng.random_range(0..workers)]);
-
-        assert_eq!(shop.crashed(), ["n2"], "seed {seed}");
-    }
-}
-
-#[test]
-fn new_instance_of_another_shard_excuses_no_crash() {
-    for (old, new, is_crash) in [
-        (["s1", "v1"], ["s1", "v2"], false),
-        (["s1", "v1"], ["s2", "v1"], true),
-        (["s1", "v1"], ["s1", "canary"], true),
-    ] {
-        let mut shop = Shop::with(&["n1"]);
-        for (id, tags, runs_s) in [("old", old, 600), ("new", new, 8)] {
-            shop.start("n2", id);
-            shop.world.service("n2", service_record(id, "web", &tags, 80));
-            shop.wait_s(runs_s);
-        }
-
-        shop.expire("n2", "old");
-
-        assert_eq!(shop.crashed().len(), usize::from(is_crash), "{new:?}");
-    }
-}
-
-#[test]
-fn canary_is_no_second_successor() {
-    let mut shop = Shop::with(&["n2"]);
-    shop.start("n2", "worker");
-    shop.wait_s(600);
-    shop.start("n2", "next");
-    shop.expire("n2", "web");
-    shop.start("n2", "canary");
-    shop.world.service("n2", service_record("canary", "web", &["canary"], 80));
-    shop.wait_s(8);
-
-    shop.expire("n2", "worker");
-
-    assert_eq!(shop.crashed(), ["n2"]);
-}
-
-#[test]
-fn version_that_is_replaced_before_its_predecessor_has_expired_is_no_crash() {
-    let mut shop = Shop::with(&["n2"]);
-    for id in ["second", "third"] {
-        shop.start("n2", id);
-        shop.wait_s(2);
-    }
-    shop.lose_listener("n2", "second");
-
-    shop.expire("n2", "web");
-    shop.expire("n2", "second");
-
-    assert_eq!(shop.crashed(), [""; 0]);
-}
-
-#[test]
-fn restarts_on_ever_new_ports_are_a_crash_loop_but_deployments_are_not() {
-    for (overlaps, expected) in [(false, [0, 0, 1, 1]), (true, [0; 4])] {
-        let mut shop = Shop::with(&["n1"]);
-        shop.start("n2", "0");
-        for (round, expected) in expected.into_iter().enumerate() {
-            let [old, new] = [round, round + 1].map(|number| number.to_string());
-            shop.wait_s(10);
-            shop.start("n2", &new);
-            shop.wait_s(overlaps.into());
-            shop.lose_listener("n2", &old);
-            shop.wait_s(10);
-            shop.expire("n2", &old);
-            assert_eq!(shop.crashed().len(), expected, "round {round}");
-        }
+        seen
+    };
+    for seed in shoal_testkit::seeds(0..200) {
+        let expected = run(seed, SPELLINGS[0], 3);
+        assert_eq!(run(seed, SPELLINGS[1], 3), expected, "seed {seed}");
+        assert_eq!(run(seed, SPELLINGS[0], 150), expected, "seed {seed}");
     }
 }
 
@@ -462,8 +388,9 @@ fn workers_that_started_one_after_another_do_not_excuse_each_other() {
 }
 
 #[test]
-fn only_a_working_addition_on_the_same_host_excuses_a_silent_death() {
-    let changes: [fn(&mut Shop); 6] = [
+fn silent_death_is_a_crash_whatever_has_started_next_to_it() {
+    let changes: [fn(&mut Shop); 7] = [
+        |shop| shop.start("n2", "green"),
         |shop| shop.start("n3", "green"),
         |shop| shop.launch("n2", "green"),
         |shop| {
