@@ -97,7 +97,7 @@ pub(crate) struct Heartbeat {
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     pub(super) ttl: Option<Duration>,
 
-    /// With -- CMD: how long to wait between draining the instance and signalling CMD [default: under systemd up to 3s, while another instance takes the traffic; otherwise 0s]
+    /// With -- CMD: how long to wait between draining the instance and signalling CMD [default: while another instance takes the traffic, up to 3s under systemd, and otherwise up to 500ms if that instance is on this host]
     #[arg(long, value_name = "DURATION", value_parser = args::duration_or_zero)]
     pub(super) drain: Option<Duration>,
 

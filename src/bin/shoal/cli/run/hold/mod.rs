@@ -25,6 +25,7 @@ use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
+use substitutes::SubstituteScope;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -33,8 +34,11 @@ const TTL: Duration = Duration::from_secs(10);
 /// Time limit for the call that starts draining, so that an unresponsive agent does not delay the signal.
 /// It is longer than the agent waits for a hanging disk.
 const DRAIN_CALL_MAX: Duration = Duration::from_secs(3);
-/// The longest drain without `--drain`. It covers a rendered file's reload.
-const DEFAULT_DRAIN_MAX: Duration = Duration::from_secs(3);
+/// The longest drain without `--drain` under systemd, which waits 90 s for the exit. It covers a rendered file's slowest reload.
+const SYSTEMD_DRAIN_MAX: Duration = Duration::from_secs(3);
+/// Other supervisors send SIGKILL within seconds, and scripts start the next version after a fixed pause. So they get a short
+/// drain, and only if the next version already runs on this host.
+const OTHER_DRAIN_MAX: Duration = Duration::from_millis(500);
 /// Time limit for the first registration, so that an agent that waits for its disk does not delay the command.
 const REGISTER_MAX: Duration = Duration::from_secs(5);
 
@@ -89,7 +93,7 @@ impl Hold {
         let terms = ClaimTerms { service, chooses_id, attaches, phase: ClaimPhase::Starting, status, note };
         // If one server has several names, they all drain while the innermost `shoal run` waits.
         let is_outer = matches!(&args.command[..], [program, word, ..] if word == "run" && is_shoal(program));
-        let drain = args.drain.or((is_outer || !is_run_by_systemd()).then_some(Duration::ZERO));
+        let drain = args.drain.or(is_outer.then_some(Duration::ZERO));
         let claimant = Claimant::new(client.clone(), terms);
         let readiness = Readiness::new(client.clone(), has_checks);
         let hold = Self { client, claimant, readiness, every: args.every, drain };
@@ -178,7 +182,12 @@ impl Hold {
             match (self.drain, own) {
                 (Some(time), _) => tokio::time::sleep(time).await,
                 (None, Some(own)) => {
-                    timeout(DEFAULT_DRAIN_MAX, substitutes::until_none_remains(&self.client, own)).await.ok();
+                    let (limit, scope) = if is_run_by_systemd() {
+                        (SYSTEMD_DRAIN_MAX, SubstituteScope::AnyHost)
+                    } else {
+                        (OTHER_DRAIN_MAX, SubstituteScope::SameHost)
+                    };
+                    timeout(limit, substitutes::until_none_remains(&self.client, own, scope)).await.ok();
                 }
                 (None, None) => {}
             }
@@ -209,8 +218,7 @@ impl Hold {
     }
 }
 
-/// Only systemd is known to have time for a drain that nobody has asked for: it waits for the exit, by default for 90 s. Other supervisors
-/// send SIGKILL within ten seconds, and scripts start the next version after a fixed pause. A nested command gets the variable from the outer one.
+/// A nested command gets the variable from the outer one.
 fn is_run_by_systemd() -> bool {
     std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|pid| pid.parse() == Ok(std::process::id()))
 }
