@@ -32,6 +32,17 @@ pub struct RankedInstance {
     pub single_writer: bool,
 }
 
+impl RankedInstance {
+    /// Whether this lookup may return it: it is usable, or a last resort that the lookup needs.
+    pub const fn is_usable(&self) -> bool {
+        match self.verdict {
+            Usability::Usable => true,
+            Usability::LastResort => self.weight.is_some(),
+            Usability::Excluded => false,
+        }
+    }
+}
+
 /// The address of one usable instance of a service. Displays as [`join`](Self::join) writes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
@@ -104,7 +115,7 @@ impl Endpoint {
     }
 
     pub(super) fn groups_of<'a>(instances: impl Iterator<Item = &'a RankedInstance>) -> Vec<Vec<Self>> {
-        let mut usable: Vec<_> = instances.filter(|it| it.instance.health().is_usable()).collect();
+        let mut usable: Vec<_> = instances.filter(|ranked| ranked.is_usable()).collect();
         usable.sort_by_cached_key(|it| (it.rank, it.instance.health()));
         usable
             .chunk_by(|a, b| a.rank == b.rank)

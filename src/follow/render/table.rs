@@ -396,8 +396,14 @@ async fn instances(
     Ok(rows)
 }
 
-fn instance_row(RankedInstance { instance, rank, weight, left_out, .. }: RankedInstance) -> TemplateInstance {
-    let (health, address) = (instance.health(), instance.address().to_owned());
+fn instance_row(ranked: RankedInstance) -> TemplateInstance {
+    // Templates select by this word, so the verdict decides it.
+    let health = match ranked.instance.health() {
+        health if ranked.is_usable() => health.min(Health::Warning),
+        health => health.max(Health::Critical),
+    };
+    let RankedInstance { instance, rank, weight, left_out, .. } = ranked;
+    let address = instance.address().to_owned();
     let (service, node) = (instance.service, instance.node);
     let weights = service.weights;
     TemplateInstance {

@@ -295,7 +295,7 @@ impl View {
         for (node, instance) in self.instances_of(service) {
             let cause = match self.verdict(node, instance).cause {
                 Some(InstanceCause::HostFailed) => Some(node.describe_failure().to_owned()),
-                Some(InstanceCause::Critical | InstanceCause::NotWriter) => {
+                Some(InstanceCause::Critical | InstanceCause::NotWriter | InstanceCause::Retired) => {
                     excluding_node_check(node, instance)
                 }
                 _ => None,

@@ -21,27 +21,14 @@ pub struct RoutedInstance {
     pub health: Health,
     /// Why lookups do not return it; see [`Routing::left_out`].
     pub exclusion: Option<InstanceCause>,
-    /// The cause of its verdict. For a critical instance it also says whether its service expects that.
+    /// The cause of its verdict.
     pub cause: Option<InstanceCause>,
     /// Its share of the traffic within its group.
     pub weight: u16,
 }
 
 impl RoutedInstance {
-    fn of(found: &FoundInstance<'_>, view: &View) -> Self {
-        let service = found.record.name;
-        let has_writer = || {
-            view.service(service).is_some_and(|known| known.single_writers > 0 && known.health.is_available())
-        };
-        let is_retired = || {
-            view.losses_of(service)
-                .is_some_and(|losses| losses.crashes.is_retired(&found.instance.node, found.record.id))
-        };
-        let cause = match found.verdict.cause {
-            Some(InstanceCause::Critical) if is_retired() => Some(InstanceCause::Retired),
-            Some(InstanceCause::Critical) if has_writer() => Some(InstanceCause::NotWriter),
-            cause => cause,
-        };
+    fn of(found: &FoundInstance<'_>) -> Self {
         Self {
             node: Arc::clone(found.node),
             instance: Arc::clone(found.instance),
@@ -54,7 +41,7 @@ impl RoutedInstance {
                     found.verdict.barred_by.or(Some(InstanceCause::Warning))
                 }
             },
-            cause,
+            cause: found.verdict.cause,
             weight: found.weight,
         }
     }
@@ -104,7 +91,7 @@ impl View {
     /// Like [`Self::routing`], for a lookup with conditions.
     pub fn routing_for(&self, request: &LookupRequest) -> Vec<RoutedInstance> {
         let found = self.lookup(request).instances;
-        let mut routed: Vec<_> = found.iter().map(|found| RoutedInstance::of(found, self)).collect();
+        let mut routed: Vec<_> = found.iter().map(RoutedInstance::of).collect();
         // The lookup has moved those on flapping nodes to the end.
         if routed.last().is_some_and(|it| it.node.flapping) {
             routed.sort_by(|a, b| a.place().cmp(&b.place()));
@@ -119,7 +106,6 @@ impl View {
         if request.services().any(|service| self.withholds_standbys(service)) {
             for withheld in routed.iter_mut().filter(|routed| routed.is_returned()) {
                 withheld.exclusion = Some(InstanceCause::NoCatalog);
-                withheld.cause = withheld.exclusion;
             }
         }
         routed
@@ -175,8 +161,7 @@ impl RoutingTracker {
         {
             let (before, returns_omitted) = old.apart_from(&new, earlier, &old_request);
             let (after, _) = new.apart_from(&old, later, &request);
-            let [before, after] = [(before, earlier), (after, later)]
-                .map(|(all, view)| all.iter().map(|found| RoutedInstance::of(found, view)).collect());
+            let [before, after] = [before, after].map(|all| all.iter().map(RoutedInstance::of).collect());
             self.0.insert(Folded::clone(service), new);
             return RoutingChange { before, after, returns_omitted };
         }

@@ -1,8 +1,10 @@
 //! The verdict on an instance: whether it is usable, a last resort or excluded, and why.
 //!
-//! [`InstanceVerdict::new`] is the only place that decides this. [Lookups](super::lookup) add what depends on the request, the
-//! [health](super::health) of a service counts verdicts, and everything else asks for them. The counts are incremental, so a
-//! verdict may depend only on the instance, its node, and whether the caller is on that node.
+//! This module alone decides that, and nothing changes a cause afterwards. [Lookups](super::lookup) add what depends on the
+//! request, the [health](super::health) of a service counts verdicts, and everything else asks [`View::verdict`].
+//!
+//! The counts are incremental, so an instance's usability may depend only on the instance, its node, and whether the caller is on
+//! that node. The rest of the service decides only whether a critical instance is expected.
 //!
 //! Doubts about an agent choose among several instances. They never take the only one away, because a doubtful instance is better
 //! than none. Such an instance is a *last resort*, and each lookup decides whether it needs those.
@@ -59,8 +61,17 @@ pub struct InstanceVerdict {
 }
 
 impl InstanceVerdict {
-    /// Decides about an instance of `node`.
+    /// Decides about an instance of `node` by itself, so a failing check always has the cause `critical`.
     pub fn new(node: &Node, instance: &Instance, caller: CallerPlace) -> Self {
+        Self::decide(node, instance, caller, || InstanceCause::Critical)
+    }
+
+    fn decide(
+        node: &Node,
+        instance: &Instance,
+        caller: CallerPlace,
+        cause_of_failing_check: impl FnOnce() -> InstanceCause,
+    ) -> Self {
         let substitute = node.substitute(instance);
         let held_for = substitute.and_then(|substitute| substitute.last_resort);
         let health =
@@ -86,7 +97,7 @@ impl InstanceVerdict {
             Health::Critical if instance.checks.values().any(Check::is_veto) => {
                 Some(InstanceCause::NotWriter)
             }
-            Health::Critical => Some(InstanceCause::Critical),
+            Health::Critical => Some(cause_of_failing_check()),
             Health::Passing | Health::Warning if barred_by.is_some() => barred_by,
             Health::Warning if held_for.is_some() => held_for,
             Health::Warning if own_checks_pass() => Some(InstanceCause::NodeWarning),
@@ -129,7 +140,27 @@ fn barring_cause(node: &Node, instance: &Instance, caller: CallerPlace) -> Optio
 impl View {
     /// The verdict on an instance of `node`, for callers on this agent's host.
     pub fn verdict(&self, node: &Node, instance: &Instance) -> InstanceVerdict {
-        let caller = if node.key == self.own { CallerPlace::SameHost } else { CallerPlace::OtherHost };
-        InstanceVerdict::new(node, instance, caller)
+        InstanceVerdict::decide(node, instance, self.caller_place(node), || {
+            let (service, id) = (instance.record.name(), instance.record.id());
+            if self.losses_of(service).is_some_and(|losses| losses.crashes.is_retired(&instance.node, id)) {
+                InstanceCause::Retired
+            } else if self.has_writer(service) {
+                InstanceCause::NotWriter
+            } else {
+                InstanceCause::Critical
+            }
+        })
+    }
+
+    pub(super) fn caller_place(&self, node: &Node) -> CallerPlace {
+        if node.key == self.own { CallerPlace::SameHost } else { CallerPlace::OtherHost }
+    }
+
+    /// Whether the service has the option `single_writer`, and an instance that is its writer.
+    pub(super) fn has_writer(&self, service: &str) -> bool {
+        self.service(service).is_some_and(|known| {
+            known.single_writers > 0
+                && (known.health.is_available() || known.verdicts.of(InstanceCause::Loopback) > 0)
+        })
     }
 }

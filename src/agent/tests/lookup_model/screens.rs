@@ -64,6 +64,8 @@ fn every_screen_shows_the_same_verdict() {
             for instance in &catalog.own.instances {
                 let (id, (verdict, cause)) =
                     (format!("i{}", instance.number), expected(&catalog.own, instance));
+                let has_writer = rule::writers(&catalog.own).is_some_and(|writers| writers.len() == 1);
+                let cause = if cause == Some("critical") && has_writer { Some("not_writer") } else { cause };
                 let context = format!("{id} in {context}");
                 seen.extend(cause);
                 let entry = find(&ranked, "/Service/ID", &id).unwrap();
@@ -78,7 +80,6 @@ fn every_screen_shows_the_same_verdict() {
                 assert_eq!(row["verdict"], verdict, "{context}");
                 assert_eq!(row["returned"], find(&resolved, "/id", &id).is_some(), "{context}");
                 let shown = match cause {
-                    Some("critical") if has_single_writer && !resolved.is_empty() => json!("not_writer"),
                     _ if verdict == "usable" && row["returned"] == false => entry["LeftOut"].clone(),
                     _ => json!(cause),
                 };

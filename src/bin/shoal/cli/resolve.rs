@@ -199,14 +199,14 @@ fn why_unmatched(ranked: &RankedInstance, query: &Query, port: Option<&str>) -> 
         (_, Some(node), _) => Some(format!("it is not on {node}")),
         (.., Some(port)) => Some(format!("it has no port named {port}")),
         _ if !query.passing || instance.health() == Health::Passing => None,
-        _ if instance.health().is_usable() => Some("it has a warning, and --passing was given".to_owned()),
+        _ if ranked.is_usable() => Some("it has a warning, and --passing was given".to_owned()),
         _ => Some(why_excluded(ranked, Some(REASON_CHARS_MAX))),
     }
 }
 
 /// `None` if the instance is returned.
 fn why_left_out(ranked: &RankedInstance) -> Option<String> {
-    if !ranked.instance.health().is_usable() {
+    if !ranked.is_usable() {
         return Some(why_excluded(ranked, Some(REASON_CHARS_MAX)));
     }
     Some(ranked.left_out?.explanation().to_owned())

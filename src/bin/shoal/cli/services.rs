@@ -18,6 +18,7 @@ use shoal::client::{Client, Health, Instance, Query};
 use shoal::serve::history::when::When;
 use shoal_protocol::model::ServiceHealth;
 use shoal_types::api::{Routing, RoutingRow};
+use shoal_types::{InstanceCause, Usability};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Flags that select instances.
@@ -142,9 +143,14 @@ impl<'a> From<&'a ServiceOverview> for ServiceRow<'a> {
 
 async fn summary(client: &Client, query: &Query, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let filtered = *query != Query::default();
-    // Unlike a caller's lookup, `passing` also lists waiting standbys.
-    let mut instances = routing_rows(client, None, &Query { passing: false, ..query.clone() }).await?;
-    instances.retain(|row| !query.passing || row.status == Health::Passing || row.last_resort);
+    let mut instances = routing_rows(client, None, query).await?;
+    if query.passing {
+        // Unlike a caller's lookup, this also lists the instances that only rank lower, such as waiting standbys.
+        let only_ranks_lower = |cause: InstanceCause| {
+            cause.usability() != Usability::Excluded && cause != InstanceCause::Warning
+        };
+        instances.retain(|row| row.routing.left_out.is_none_or(only_ranks_lower));
+    }
     let services = ServiceOverview::group(instances, HealthTable::fetch(client, None).await?, !filtered);
     let rows: Vec<ServiceRow<'_>> = services.iter().map(ServiceRow::from).collect();
     // Counts of statuses would contradict the health: a drained instance counts as critical, and a silent one as passing.
@@ -290,11 +296,10 @@ async fn instances(
 
 /// The instances that match. Unlike a caller's lookup, `passing` also lists waiting standbys.
 async fn listed(client: &Client, name: &str, query: &Query) -> Result<Vec<Instance>, CliFailure> {
-    let mut found = client.health(name, &Query { passing: false, ..query.clone() }).await?;
-    found.retain(|instance| {
-        !query.passing || instance.health() == Health::Passing || instance.is_last_resort()
-    });
-    Ok(found)
+    if !query.passing {
+        return Ok(client.health(name, query).await?);
+    }
+    Ok(client.ranked(name, query, None).await?.into_iter().map(|ranked| ranked.instance).collect())
 }
 
 /// Explains why `query` matches no instance of `name`.

@@ -81,7 +81,7 @@ impl Wait {
             }
             let is_served = |pid| serves(pid, service, &before) && serves(pid, service, &after);
             why = Some(match self.pid {
-                _ if !instance.health().is_usable() => why_excluded(&ranked, None),
+                _ if !ranked.is_usable() => why_excluded(&ranked, None),
                 Some(pid) if !is_served(Pid::from_raw(pid)) => {
                     format!("{} is healthy, but not because of process {pid}", service.id)
                 }

@@ -73,8 +73,9 @@ fn flaw_of(ranked: &RankedInstance, priorities: &BTreeSet<u16>) -> Option<Instan
     if ranked.weight.is_some() && ranked.left_out == Some(InstanceCause::Standby) {
         return Some(InstanceFlaw::Standby);
     }
-    (ranked.cause == Some(InstanceCause::Critical) && fails_own_check(&ranked.instance))
-        .then_some(InstanceFlaw::Critical)
+    (matches!(ranked.cause, Some(InstanceCause::Critical | InstanceCause::Retired))
+        && fails_own_check(&ranked.instance))
+    .then_some(InstanceFlaw::Critical)
 }
 
 fn priority_of(ranked: &RankedInstance) -> u16 {

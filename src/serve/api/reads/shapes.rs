@@ -586,17 +586,12 @@ impl<'a> ServiceEntry<'a> {
 
     /// Adds the fields of `?ranked`.
     pub(crate) fn ranked(self, found: &view::FoundInstance<'_>, single_writer: bool) -> Self {
-        let cause = match found.verdict.cause {
-            // Time alone makes a host count as gone, and that raises no index.
-            Some(InstanceCause::HostGone) => Some(InstanceCause::HostFailed),
-            cause => cause,
-        };
         Self {
             rank: found.rank.map(|rank| rank.group),
             left_out: found.rank.and_then(|rank| rank.reason),
             weight: found.rank.and(Some(found.weight)),
             verdict: Some(found.verdict.usability()),
-            cause,
+            cause: found.verdict.cause,
             single_writer,
             ..self
         }

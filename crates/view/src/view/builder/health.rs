@@ -5,7 +5,7 @@ use crate::model::MemberStatus;
 use crate::view::health::VerdictCounts;
 use crate::view::table::{Folded, Instance, MemberView, Node};
 use crate::view::touched::Touched;
-use crate::view::{View, folded};
+use crate::view::{InstanceVerdict, View, folded};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ impl ViewBuilder {
             changed.get_mut(&*name).expect("it was just inserted").count(
                 node,
                 instance,
-                published.verdict(node, instance),
+                InstanceVerdict::new(node, instance, published.caller_place(node)),
                 change,
             );
         };
@@ -62,7 +62,7 @@ impl ViewBuilder {
             if health.is_available() {
                 self.next.note_writer(&name);
             }
-            // No instance has changed: a host counts as gone, or a lost primary has begun or ceased to count.
+            // No instance has changed: a lost primary has begun or ceased to count.
             if unchanged.is_none() && !self.touched.contains(&Touched::Service(name.clone())) {
                 let stamp = self.stamp();
                 self.edit_service(&name, |service| service.silence_index = stamp);
@@ -99,7 +99,8 @@ impl ViewBuilder {
     fn set_gone(&mut self, name: &Folded, is_gone: bool) {
         if self.next.nodes.get(name).is_some_and(|node| node.is_gone != is_gone) {
             self.edit_node(name, |node| node.is_gone = is_gone);
-            self.dirty = true;
+            let stamp = self.stamp();
+            self.edit_services_of(name, |service| service.silence_index = stamp);
         }
     }
 }

@@ -119,7 +119,14 @@ impl ViewBuilder {
             self.touched.insert(Touched::Service(Folded::clone(service)));
             let stamp = self.stamp();
             if self.next.services.contains_key(service) {
-                self.edit_service(service, |service| service.silence_index = stamp);
+                let (old, new) = (&known.crashes, &losses.crashes);
+                self.edit_service(service, |service| {
+                    service.silence_index = stamp;
+                    // Their verdicts have changed, so no kept lookup may reuse them.
+                    for host in old.retired_apart_from(new).chain(new.retired_apart_from(old)) {
+                        service.instances.renew(|instance| (*instance.node).cmp(host));
+                    }
+                });
             }
         }
         self.dirty |= known.primary != losses.primary;

@@ -19,8 +19,9 @@ type ContenderCounts = Vec<(LookupContender, u64)>;
 #[derive(Debug)]
 pub struct KeptLookup<T> {
     chunks: Vec<Arc<LookupChunk<T>>>,
-    /// The label of a dotted name, whether zones count, and whether the service has a single writer. Pieces depend on all three.
-    reading: (String, bool, bool),
+    /// What all pieces depend on: the label of a dotted name, whether zones count, whether the service has the option
+    /// `single_writer`, and whether it has a writer.
+    reading: (String, [bool; 3]),
 }
 
 /// The contenders in one leaf.
@@ -119,7 +120,10 @@ impl<T> KeptLookup<T> {
     ) -> Option<Self> {
         let (label, service) = view.reading_of(request);
         let reader = LeafReader { view, request, label };
-        let reading = (label.to_owned(), view.counts_zones(request.scope), view.has_single_writer(service));
+        let reading = (
+            label.to_owned(),
+            [view.counts_zones(request.scope), view.has_single_writer(service), view.has_writer(service)],
+        );
         let earlier = if reading == self.reading { self.chunks.as_slice() } else { &[] };
         let leaves = pair_leaves(leaves_of(view, service), earlier);
         if leaves.iter().filter(|(_, old)| old.is_none()).map(|(leaf, _)| leaf.len()).sum::<usize>() > budget

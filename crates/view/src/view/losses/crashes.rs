@@ -148,6 +148,17 @@ impl ServiceCrashes {
         self.instances.get((host, id)).is_some_and(|entry| entry.crash.state == CrashState::Retired)
     }
 
+    /// The hosts of the instances that are retired here, but not in `other`.
+    pub(in crate::view) fn retired_apart_from<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = &'a Folded> {
+        let retired = self.instances.values().filter(|entry| entry.crash.state == CrashState::Retired);
+        retired
+            .filter(|entry| !other.is_retired(&entry.host, &entry.crash.report.id))
+            .map(|entry| &entry.host)
+    }
+
     /// The open crashes, and then the last one of each crash loop.
     pub(in crate::view) fn reports(&self) -> Vec<CrashReport> {
         let (loops, others): (Vec<_>, Vec<_>) = self.instances().partition(|crash| crash.is_looping());

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::model::phrases::TTL_EXPIRED;
-use crate::model::{CatalogState, CrashCause, CrashReport, NODE_MAINTENANCE, ServiceHealth};
+use crate::model::{CatalogState, CrashCause, CrashReport, InstanceCause, NODE_MAINTENANCE, ServiceHealth};
 use crate::view::losses::LOSSES_MAX;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -482,4 +482,21 @@ fn each_crash_needs_one_new_instance_whatever_else_happens() {
         shop.wait_s(3_600);
         assert_eq!(shop.crashed(), [""; 0]);
     }
+}
+
+#[test]
+fn kept_lookup_shows_that_an_instance_has_retired() {
+    let mut shop = Shop::with(&["n1", "n2"]);
+    let request = LookupRequest::new("web", None);
+    let causes = |found: &[FoundInstance<'_>]| Vec::from_iter(found.iter().map(|found| found.verdict.cause));
+    shop.expire("n2", "web");
+    let before = shop.world.publish();
+    let kept = KeptLookup::default().update(&before, &request, usize::MAX, causes).unwrap();
+
+    shop.dismiss();
+
+    let after = shop.world.publish();
+    let kept = kept.update(&after, &request, usize::MAX, causes).unwrap();
+    assert_eq!(Vec::from_iter(kept.pieces()), [&[None, Some(InstanceCause::Retired)]]);
+    assert!(after.lookup_index(&request) > before.lookup_index(&request));
 }

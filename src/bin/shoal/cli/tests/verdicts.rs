@@ -5,8 +5,8 @@ use crate::cli::{Commands, dispatch};
 use crate::console::output::Output;
 use clap::{CommandFactory as _, Parser as _};
 use shoal::agent::testing::TestAgent;
-use shoal::serve::api::testing::service_record;
-use shoal_protocol::model::{CheckStatus, MemberStatus, ServiceRecord};
+use shoal::serve::api::testing::{key, service_record};
+use shoal_protocol::model::{CheckId, CheckRecord, CheckStatus, MemberStatus, PackedCheck, ServiceRecord};
 
 /// The lines that a command prints on a terminal, with single spaces between their words.
 fn on_terminal(agent: &TestAgent, line: &[&str]) -> Vec<String> {
@@ -105,4 +105,19 @@ fn service_on_another_hosts_loopback_is_explained() {
     assert!(overview[1].ends_with("0 of 1 returned, 1 on another host's loopback"), "{overview:?}");
     let (_, finding, _) = shoal(&agent, &["doctor", "--service", "web", "--format", "json"]);
     assert!(finding.contains("1 on another host's loopback"), "{finding}");
+}
+
+#[test]
+fn passing_lists_the_writer_that_lookups_return_despite_its_hosts_warning() {
+    let agent = TestAgent::start();
+    answer(
+        &agent,
+        &["register", "db", "5432", "--single-writer", "--check-ttl", "1h", "--status", "passing"],
+    );
+    let disk = CheckRecord::new(CheckId::new("disk").expect("a valid ID"), None, CheckStatus::Warning);
+    agent.world().edit(|builder| builder.put_check(key("n1"), PackedCheck::new(&disk)));
+
+    assert_eq!(answer(&agent, &["resolve", "db", "--passing"]), "10.0.0.1:5432\n");
+    assert!(shoal(&agent, &["services", "db", "--passing"]).1.contains("10.0.0.1:5432"));
+    assert!(answer(&agent, &["services", "--passing"]).contains("\ndb "));
 }
