@@ -90,6 +90,10 @@ pub struct HealthReport {
     pub single_writer: bool,
     /// Whether all instances are in maintenance, so that the outage is [planned](alerts.md#shoalserviceinmaintenance).
     pub drained: bool,
+    /// True if the service is unavailable or on a standby only because its primaries are on the loopback of other hosts.
+    /// Otherwise absent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub for_other_hosts: bool,
     /// For a single writer, the instance that this agent returned last. Absent if the agent has seen none since it
     /// started.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -37,6 +37,10 @@ struct PriorityCount {
     priority: u16,
     registered: u32,
     usable: u32,
+    /// They serve their own hosts, on loopback.
+    elsewhere: u32,
+    /// They have a problem, and this host could reach them otherwise.
+    troubled: u32,
 }
 
 impl VerdictCounts {
@@ -57,6 +61,12 @@ impl VerdictCounts {
         apply(&mut level.registered);
         if verdict.is_usable() {
             apply(&mut level.usable);
+        }
+        if verdict.cause == Some(InstanceCause::Loopback) {
+            apply(&mut level.elsewhere);
+        }
+        if verdict.barred_by.is_none() && verdict.cause.is_some_and(InstanceCause::is_problem) {
+            apply(&mut level.troubled);
         }
         if level.registered == 0 {
             self.above_zero.retain(|level| level.registered > 0);
@@ -85,6 +95,13 @@ impl VerdictCounts {
             (None, [lowest, _, ..]) if self.zero.registered == 0 => *lowest,
             (None, _) => self.zero,
         }
+    }
+
+    /// Whether this host gets no primary only because all that work are on other hosts' loopback, as with a sidecar.
+    fn is_for_other_hosts(&self, has_single_writer: bool, losses: Option<&ServiceLosses>) -> bool {
+        let PriorityCount { usable, elsewhere, troubled, .. } = self.primaries(losses);
+        let has_crashes = losses.is_some_and(|losses| losses.crashes.are_pressing());
+        usable == 0 && elsewhere > 0 && !has_crashes && (has_single_writer || troubled == 0)
     }
 
     /// The number of instances, if nothing is wrong with any, and all have priority 0.
@@ -241,6 +258,7 @@ impl View {
             returned: returned.returned as u32,
             single_writer: self.has_single_writer(name),
             drained: self.downtime(name).is_some_and(|downtime| downtime.is_in_maintenance()),
+            for_other_hosts: counts.is_for_other_hosts(self.has_single_writer(name), self.losses_of(name)),
             last_writer: self.last_writer(name).cloned(),
             crashes,
         })

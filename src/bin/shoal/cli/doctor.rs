@@ -22,7 +22,7 @@ use crate::doctor::resolver::ResolverFacts;
 use crate::screen::wrap_options;
 use serde_json::{Value, json};
 use shoal::client::{Address, Client, Error, Query};
-use shoal_types::api::{DoctorResponse, RoutingRow, ServiceHealth};
+use shoal_types::api::DoctorResponse;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -125,7 +125,6 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         certificate_defects,
         consul_servers,
         is_about_one_node: args.node.is_some(),
-        unavailable: unavailable_instances(&client, &services).await.unwrap_or_default(),
         members: client.members().await?,
         locked_out: census.failed_without(|id| census.accepts(id)).into_iter().map(str::to_owned).collect(),
         keys: census.keys,
@@ -165,17 +164,6 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
     );
     print_report(&report, head, &title, output)?;
     Ok(if report.is_well() { Exit::Done } else { Exit::No })
-}
-
-async fn unavailable_instances(client: &Client, services: &HealthTable) -> Result<Vec<RoutingRow>, Error> {
-    let is_unavailable =
-        |name: &str| services.get(name).is_some_and(|report| report.health == ServiceHealth::Unavailable);
-    if !services.reports().any(|report| is_unavailable(&report.service)) {
-        return Ok(Vec::new());
-    }
-    let (mut rows, _): (Vec<RoutingRow>, _) = client.get_with_index("/v1/shoal/routing?causes").await?;
-    rows.retain(|row| is_unavailable(&row.service));
-    Ok(rows)
 }
 
 async fn of_service(client: &Client, service: &str, output: &mut Output<'_>) -> Result<Exit, CliFailure> {

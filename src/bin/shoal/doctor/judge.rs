@@ -63,8 +63,6 @@ pub(crate) struct Facts {
     pub(crate) missing_members: Vec<String>,
     /// All members that the agent knows, including itself.
     pub(crate) members: Vec<Member>,
-    /// The instances of the unavailable services.
-    pub(crate) unavailable: Vec<shoal_types::api::RoutingRow>,
     /// The cluster's keys. Empty if gossip is not encrypted or the agent did not send the keys.
     pub(crate) keys: Vec<Key>,
     /// The failed members that have none of them.

@@ -4,8 +4,6 @@ use super::super::finding::{DoctorFinding, DoctorReport, FindingName, Severity};
 use super::{Facts, count, listed, show_span};
 use shoal::host::os::shell_word;
 use shoal_protocol::model::{HealthReport, ServiceHealth};
-use shoal_types::InstanceCause;
-use std::collections::BTreeSet;
 
 /// Up to this many services with the same health, each gets a finding of its own.
 const SINGLE_MAX: usize = 3;
@@ -16,13 +14,9 @@ const CRASH_REMEDY: &str = "start the crashed instances again, on any host; `sho
 /// The name of the finding, its severity, what it means and what to do.
 type HealthAdvice = (FindingName, Severity, &'static str, &'static str);
 
-/// For a service that is unavailable here by design, such as a sidecar.
-const LOOPBACK_ADVICE: HealthAdvice = (
-    FindingName::ServiceUnavailable,
-    Severity::Note,
-    "its instances have loopback addresses on other hosts, so only callers on those hosts get them",
-    "nothing, unless this host calls the service; then register it with an address that other hosts can reach",
-);
+const LOOPBACK_MEANS: &str =
+    "its primaries have loopback addresses on other hosts, so only callers on those hosts get them";
+const LOOPBACK_REMEDY: &str = "nothing, unless this host calls the service; then register it with an address that other hosts can reach";
 
 const fn advice(health: ServiceHealth) -> Option<HealthAdvice> {
     Some(match health {
@@ -76,8 +70,9 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         let found: Vec<&HealthReport> = facts.services.iter().filter(|it| it.health == health).collect();
         let Some(advice) = advice(health) else { continue };
         let (elsewhere, found): (Vec<_>, Vec<_>) =
-            found.into_iter().partition(|service| is_for_other_hosts(facts, service));
-        for (found, advice) in [(found, advice), (elsewhere, LOOPBACK_ADVICE)] {
+            found.into_iter().partition(|service| service.for_other_hosts);
+        let loopback_advice = (advice.0, Severity::Note, LOOPBACK_MEANS, LOOPBACK_REMEDY);
+        for (found, advice) in [(found, advice), (elsewhere, loopback_advice)] {
             let size = if found.len() > SINGLE_MAX { found.len() } else { 1 };
             found.chunks(size).for_each(|services| report.add(finding(facts, services, advice)));
         }
@@ -88,14 +83,6 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         "services",
         format!("{healthy} of {} healthy", count(facts.services.len(), "service")),
     );
-}
-
-/// Whether the service has instances on other hosts' loopback, and all of its other instances are in maintenance.
-fn is_for_other_hosts(facts: &Facts, service: &HealthReport) -> bool {
-    let instances = facts.unavailable.iter().filter(|row| row.service.eq_ignore_ascii_case(&service.service));
-    let mut causes: BTreeSet<_> = instances.map(|row| row.routing.cause).collect();
-    causes.remove(&Some(InstanceCause::Maintenance));
-    causes == BTreeSet::from([Some(InstanceCause::Loopback)])
 }
 
 fn finding(
@@ -142,6 +129,7 @@ mod tests {
             returned: 0,
             single_writer: false,
             drained: false,
+            for_other_hosts: false,
             last_writer: None,
         }
     }
@@ -161,22 +149,12 @@ mod tests {
     }
 
     #[test]
-    fn service_on_other_hosts_loopback_is_a_note_unless_an_instance_has_failed() {
-        use InstanceCause::{Critical, Loopback};
-        use shoal_types::api::{Routing, RoutingRow};
-        for (causes, severity) in
-            [([Loopback, Loopback], Severity::Note), ([Loopback, Critical], Severity::Warning)]
-        {
-            let row = |cause| RoutingRow {
-                service: "web".to_owned(),
-                routing: Routing::new(Some(cause), Some(cause)),
-                ..RoutingRow::default()
-            };
-            let findings = found(judge, |facts| {
-                facts.services = vec![service("web", ServiceHealth::Unavailable)];
-                facts.unavailable = causes.map(row).into();
-            });
-            assert_eq!(findings[0].severity, severity);
+    fn service_on_other_hosts_loopback_is_a_note() {
+        for health in [ServiceHealth::Unavailable, ServiceHealth::Standby] {
+            for (for_other_hosts, severity) in [(true, Severity::Note), (false, Severity::Warning)] {
+                let report = HealthReport { for_other_hosts, ..service("web", health) };
+                assert_eq!(found(judge, |facts| facts.services = vec![report])[0].severity, severity);
+            }
         }
     }
 

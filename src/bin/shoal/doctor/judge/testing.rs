@@ -77,7 +77,6 @@ pub(super) fn healthy() -> Facts {
         examination,
         members: (1..=3).map(|n| member(n, "alive")).collect(),
         is_about_one_node: false,
-        unavailable: Vec::new(),
         keys: Vec::new(),
         key_report: Default::default(),
         links: Vec::new(),

@@ -54,9 +54,9 @@ pub(in crate::sandbox) async fn wait(
             (Some(None), Some(closed)) => Some(closed),
             (Some(None), None) if rows != catalog => Some("the catalog keeps changing".to_owned()),
             (Some(None), None) => {
-                unhealthy_service(&client).await.or_else(|| unequal_hosts(application, &rows)).or_else(|| {
-                    unregistered_host(application, &rows).filter(|_| began.elapsed() < REGISTRATION_MAX)
-                })
+                unhealthy_service(&client, &rows).await.or_else(|| unequal_hosts(application, &rows)).or_else(
+                    || unregistered_host(application, &rows).filter(|_| began.elapsed() < REGISTRATION_MAX),
+                )
             }
         };
         catalog = rows;
@@ -135,20 +135,29 @@ fn instances_of(rows: &[RoutingRow]) -> BTreeSet<(String, String)> {
 
 /// What the catalog lacks, compared with the start.
 pub(in crate::sandbox) async fn missing_part(client: &Client, calm: &CalmRun) -> Option<String> {
-    let present = instances_of(&routing(client).await.unwrap_or_default());
-    match calm.instances.difference(&present).next() {
+    let rows = routing(client).await.unwrap_or_default();
+    match calm.instances.difference(&instances_of(&rows)).next() {
         Some((service, host)) => Some(format!("{service} is not on {host}")),
-        None => unhealthy_service(client).await,
+        None => unhealthy_service(client, &rows).await,
     }
 }
 
-async fn unhealthy_service(client: &Client) -> Option<String> {
+/// A service on other hosts' loopback is in order once all its instances are.
+async fn unhealthy_service(client: &Client, rows: &[RoutingRow]) -> Option<String> {
     let reports = match client.get_with_index::<Vec<HealthReport>>("/v1/shoal/services?exceptions").await {
         Ok((reports, _)) => reports,
         Err(error) => return Some(error.to_string()),
     };
-    let HealthReport { service, health, reason, .. } =
-        reports.into_iter().find(|report| report.health != ServiceHealth::Healthy)?;
+    let has_problem = |service: &str| {
+        rows.iter().any(|row| row.routing.problem && row.service.eq_ignore_ascii_case(service))
+    };
+    let HealthReport { service, health, reason, .. } = reports.into_iter().find(|report| {
+        if report.for_other_hosts {
+            has_problem(&report.service)
+        } else {
+            report.health != ServiceHealth::Healthy
+        }
+    })?;
     Some(format!("{service} is {health}: {reason}"))
 }
 
