@@ -7,8 +7,9 @@
 //! another program. Such a listener counts only once it has lasted. It cannot be ignored for good, because some servers open their
 //! administrative port first. Nor may passing checks overrule the watch, because a TTL check outlasts its server.
 //!
-//! That wait is cheap only if a check connects to the server, because that check notices its death. Heartbeats and scripts can pass
-//! while the server is still starting, and after it has died, so they suggest forwarding only once no start could take that long.
+//! If that listener goes before it counts, the checks run at once. So the wait costs nothing if a check connects to the server.
+//! Heartbeats and scripts can pass while the server is still starting, and after it has died, so they suggest forwarding only once
+//! no start could take that long.
 
 use super::refusal::{AdvertisedAddress, ConnectionResult, RefusalOutcome, RefusalTest};
 use super::{ListenerVerdict, LocalRegistrations, READ_EVERY};
@@ -45,6 +46,7 @@ enum ListenerState {
         passed_for: Duration,
         /// The last reading without a listener.
         free_at: Instant,
+        has_listener: bool,
     },
     Listening,
     Missing(MissingListener),
@@ -87,21 +89,23 @@ impl WatchedInstance {
         let elsewhere = elsewhere.map(|socket| socket.address.ip());
         let is_free = !is_served && elsewhere.is_none();
         self.state = match self.state {
-            ListenerState::Unseen if is_free && self.is_passing => {
-                ListenerState::MaybeForwarded { passed_for: Duration::ZERO, free_at: now }
-            }
+            ListenerState::Unseen if is_free && self.is_passing => ListenerState::MaybeForwarded {
+                passed_for: Duration::ZERO,
+                free_at: now,
+                has_listener: false,
+            },
             ListenerState::Unseen if is_free => return,
-            ListenerState::MaybeForwarded { mut passed_for, free_at } if is_free => {
+            ListenerState::MaybeForwarded { mut passed_for, free_at, .. } if is_free => {
                 if self.is_passing {
                     passed_for += now.since(free_at).min(READ_EVERY);
                 }
-                ListenerState::MaybeForwarded { passed_for, free_at: now }
+                ListenerState::MaybeForwarded { passed_for, free_at: now, has_listener: false }
             }
-            ListenerState::MaybeForwarded { passed_for, free_at }
+            ListenerState::MaybeForwarded { passed_for, free_at, .. }
                 if (self.has_network_check || passed_for >= START_UP_MAX)
                     && now.since(free_at) < passed_for.max(LATE_LISTENER_MIN) =>
             {
-                return;
+                ListenerState::MaybeForwarded { passed_for, free_at, has_listener: true }
             }
             _ if is_served => ListenerState::Listening,
             ListenerState::Missing(missing) if missing.elsewhere == elsewhere => return,
@@ -147,7 +151,7 @@ impl WatchedInstance {
     }
 
     fn verdict(&self) -> ListenerVerdict {
-        ListenerVerdict { service: Arc::clone(&self.service), fault: self.fault() }
+        ListenerVerdict::Judged { service: Arc::clone(&self.service), fault: self.fault() }
     }
 
     fn log_change(&self) {
@@ -203,7 +207,8 @@ impl WatchedInstances {
         now: Instant,
     ) {
         for instance in self.instances.values_mut().filter(|instance| instance.is_passing) {
-            instance.state = ListenerState::MaybeForwarded { passed_for: START_UP_MAX, free_at: now };
+            instance.state =
+                ListenerState::MaybeForwarded { passed_for: START_UP_MAX, free_at: now, has_listener: false };
         }
         for (id, port, was_withdrawn) in saved.0 {
             let instance = self.instances.get_mut(id.as_str());
@@ -221,7 +226,10 @@ impl WatchedInstances {
 
     /// The verdicts that withdraw an instance.
     pub(super) fn withdrawals(&self) -> impl Iterator<Item = ListenerVerdict> {
-        self.instances.values().map(WatchedInstance::verdict).filter(|verdict| verdict.fault.is_some())
+        self.instances
+            .values()
+            .filter(|instance| instance.is_withdrawn() == Some(true))
+            .map(WatchedInstance::verdict)
     }
 
     /// Registering an instance again does not end its watch, because configuration management does that all the time.
@@ -253,7 +261,7 @@ impl WatchedInstances {
         }
         let ended = earlier.into_values().filter(|instance| instance.is_withdrawn() == Some(true));
         self.verdicts
-            .extend(ended.map(|instance| ListenerVerdict { service: instance.service, fault: None }));
+            .extend(ended.map(|instance| ListenerVerdict::Judged { service: instance.service, fault: None }));
         self.verdicts.append(&mut repeated);
         self.has_unsaved_changes = true;
     }
@@ -264,7 +272,14 @@ impl WatchedInstances {
         for instance in self.instances.values_mut() {
             let (before, port) = (instance.is_withdrawn(), instance.address.port);
             let from = &listeners[listeners.partition_point(|socket| socket.address.port() < port)..];
+            let had_late_listener =
+                matches!(instance.state, ListenerState::MaybeForwarded { has_listener: true, .. });
             instance.observe(&from[..from.partition_point(|socket| socket.address.port() == port)], now);
+            if had_late_listener
+                && matches!(instance.state, ListenerState::MaybeForwarded { has_listener: false, .. })
+            {
+                self.verdicts.push(ListenerVerdict::Recheck(instance.service.id.clone()));
+            }
             self.has_unsaved_changes |= instance.is_withdrawn() != before;
             if before == Some(true) && instance.is_withdrawn() != before {
                 instance.log_change();

@@ -18,7 +18,7 @@ use super::jobs::JobResult;
 use crate::core::Agent;
 use crate::host::edge::{self, task};
 use crate::host::os::listeners::TcpListeners;
-use crate::model::{Instant, LocalState, ServiceRecord};
+use crate::model::{InstanceId, Instant, LocalState, ServiceRecord};
 use crate::node::clock::Clock;
 use crate::node::persist::{CacheFile, WatchedListeners};
 use crate::view::ViewReader;
@@ -38,23 +38,32 @@ const READ_EVERY_DURING_RESTART: Duration = Duration::from_millis(200);
 const PAUSE_AFTER_CHANGE: Duration = Duration::from_millis(20);
 const PAUSE_PER_INSTANCE: Duration = Duration::from_micros(50);
 
-/// The watch has withdrawn an instance, or ended that.
+/// What the watch asks the agent to do about an instance.
 #[derive(Debug)]
-pub(super) struct ListenerVerdict {
-    /// The registration that the watch has judged.
-    service: Arc<ServiceRecord>,
-    /// The output of the instance's check, if it is withdrawn.
-    fault: Option<String>,
+pub(super) enum ListenerVerdict {
+    /// The watch has withdrawn the instance, or ended that.
+    Judged {
+        /// The registration that the watch has judged.
+        service: Arc<ServiceRecord>,
+        /// The output of the instance's check, if it is withdrawn.
+        fault: Option<String>,
+    },
+    /// A listener has gone that may have been another program's, so the instance's checks decide.
+    Recheck(InstanceId),
 }
 
 impl ListenerVerdict {
     pub(super) fn apply(self, agent: &mut Agent, now: Instant) {
-        let Self { service, fault } = self;
-        let current = agent.local().services.get(&service.id);
-        let has_moved =
-            current.is_some_and(|new| (&new.address, new.port) != (&service.address, service.port));
-        if fault.is_none() || !has_moved {
-            agent.report_listener(&service.id, fault, now);
+        match self {
+            Self::Judged { service, fault } => {
+                let current = agent.local().services.get(&service.id);
+                let has_moved =
+                    current.is_some_and(|new| (&new.address, new.port) != (&service.address, service.port));
+                if fault.is_none() || !has_moved {
+                    agent.report_listener(&service.id, fault, now);
+                }
+            }
+            Self::Recheck(id) => agent.recheck(&id, now),
         }
     }
 }

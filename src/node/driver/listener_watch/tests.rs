@@ -28,6 +28,7 @@ struct WatchedHost {
     view: ViewReader,
     now: Instant,
     is_withdrawn: bool,
+    rechecks: usize,
 }
 
 impl WatchedHost {
@@ -40,6 +41,7 @@ impl WatchedHost {
             view: ViewBuilder::new("test".to_owned(), name("one").key(), 0).1,
             now: NOW,
             is_withdrawn: false,
+            rechecks: 0,
         };
         host.register();
         host.set_check(status);
@@ -82,7 +84,10 @@ impl WatchedHost {
                 self.instances.handle_outcome(&(test, ConnectionResult::Refused));
             }
             for verdict in self.instances.take_verdicts() {
-                self.is_withdrawn = verdict.fault.is_some();
+                match verdict {
+                    ListenerVerdict::Judged { fault, .. } => self.is_withdrawn = fault.is_some(),
+                    ListenerVerdict::Recheck(_) => self.rechecks += 1,
+                }
             }
             self.saved = self.instances.take_unsaved().unwrap_or(self.saved.clone());
             was_withdrawn |= self.is_withdrawn;
@@ -125,6 +130,21 @@ fn late_listener_counts_after_a_minute_or_after_as_long_as_the_checks_passed_wit
         host.pass(listened_s, ANY);
 
         assert_eq!(host.pass(WITHDRAWN_AFTER_S, None), counts, "{passed_s} s, then {listened_s} s");
+    }
+}
+
+#[test]
+fn end_of_a_late_listener_either_withdraws_the_instance_or_runs_its_checks() {
+    for seed in shoal_testkit::seeds(0..200) {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut host = WatchedHost::new([HTTP, SCRIPT][rng.random_range(0..2)], CheckStatus::Passing);
+        host.pass(rng.random_range(0..100), None);
+        host.pass(rng.random_range(1..100), ANY);
+        assert_eq!(host.rechecks, 0, "seed {seed}");
+
+        let is_withdrawn = host.pass(WITHDRAWN_AFTER_S, None);
+
+        assert_eq!(host.rechecks, usize::from(!is_withdrawn), "seed {seed}");
     }
 }
 

@@ -412,6 +412,11 @@ impl Agent {
         });
     }
 
+    /// Runs the checks of a local instance now, instead of at their next interval.
+    pub fn recheck(&mut self, id: &InstanceId, now: Instant) {
+        self.input(now, |agent| agent.registry.recheck(id, now));
+    }
+
     /// Publishes a value under `key`, or deletes it with `None`. An empty value is a value too. Nothing is sent
     /// if nothing changes. Values last until the agent ends: they are not part of [`Self::local`], which is
     /// saved.

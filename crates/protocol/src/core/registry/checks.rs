@@ -157,12 +157,7 @@ impl Schedule {
     pub(super) fn resume(&mut self, check: &LocalCheck, now: Instant) {
         let earlier = u32::try_from(self.table.len()).unwrap_or(u32::MAX);
         self.put(check, now);
-        let id = &check.definition.id;
-        if let Some(due) = self.table.get_mut(id).and_then(|scheduled| scheduled.due.as_mut()) {
-            self.by_due.remove(&(*due, id.clone()));
-            *due = (now + RESUMED_APART.saturating_mul(earlier)).min(*due);
-            self.by_due.insert((*due, id.clone()));
-        }
+        self.run_by(&check.definition.id, now + RESUMED_APART.saturating_mul(earlier));
     }
 
     /// The time within which a first run starts.
@@ -194,6 +189,15 @@ impl Schedule {
         let due = now + FIRST_RUN_WITHIN.mul_f64(self.rng.random());
         scheduled.due = Some(due);
         self.by_due.insert((due, id.clone()));
+    }
+
+    /// Moves the next run forward to `latest`, unless it is due earlier or under way.
+    pub(super) fn run_by(&mut self, id: &CheckId, latest: Instant) {
+        if let Some(due) = self.table.get_mut(id).and_then(|scheduled| scheduled.due.as_mut()) {
+            self.by_due.remove(&(*due, id.clone()));
+            *due = latest.min(*due);
+            self.by_due.insert((*due, id.clone()));
+        }
     }
 
     /// Removes a check. Returns whether it has run: a run may be under way, or may have left processes

@@ -214,6 +214,10 @@ impl LocalRegistry {
         }
     }
 
+    pub(crate) fn recheck(&mut self, id: &InstanceId, now: Instant) {
+        self.registrations.recheck(id, now);
+    }
+
     // ---- alias checks that follow other nodes
 
     pub(crate) fn note_changed(&mut self, node: NodeKey) {

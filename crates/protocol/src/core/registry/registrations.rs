@@ -101,6 +101,12 @@ impl Registrations {
 
     // ---- changes
 
+    pub(super) fn recheck(&mut self, id: &InstanceId, now: Instant) {
+        for check in self.state.checks.of(Some(id)) {
+            self.schedule.run_by(&check.definition.id, now);
+        }
+    }
+
     /// Returns whether that is news.
     pub(super) fn set_listener_fault(
         &mut self,
