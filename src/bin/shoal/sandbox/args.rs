@@ -60,7 +60,7 @@ pub(crate) struct SandboxArgs {
     #[arg(long, value_name = "[HOSTS=]DIR")]
     pub(super) config_dir: Vec<String>,
 
-    /// Variable for applications and script checks; $SANDBOX_DISK and $SANDBOX_IP stand for their host's; repeatable
+    /// Variable for applications and script checks; ${NAME}, $PATH, $HOME and $SANDBOX_... are expanded for each host; repeatable
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(super) env: Vec<(String, String)>,
 
@@ -297,6 +297,9 @@ pub(super) fn hosts(text: &str) -> Result<Box<[HostSpec]>, String> {
             return Err(format!(
                 "host {name:?}: expected up to {NAME_BYTES_MAX} letters, digits and hyphens"
             ));
+        }
+        if zone.is_some_and(str::is_empty) {
+            return Err(format!("host {item:?}: expected a zone after the colon, or no colon"));
         }
         if hosts.iter().any(|host| host.name.eq_ignore_ascii_case(name)) {
             return Err(format!("host {name:?} is listed twice: expected different names"));

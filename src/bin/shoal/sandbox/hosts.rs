@@ -3,6 +3,7 @@
 use super::applications::SandboxApplication;
 use super::args::{HostSpec, SandboxArgs};
 use super::directory::{HostDescription, KEY_FILE};
+use super::environment::HostVariables;
 use super::faults::{NetworkFaults, UplinkFaults};
 use super::isolation::{self, IsolatedNetwork, NetworkStack};
 use super::timeline::SandboxTimeline;
@@ -180,9 +181,6 @@ impl SandboxCluster {
         let disk = directory.join(format!("{name}.disk"));
         std::fs::create_dir(&disk)?;
         let (disk, address) = (disk.display().to_string(), ip.to_string());
-        let expanded = |value: &str| value.replace("$SANDBOX_DISK", &disk).replace("$SANDBOX_IP", &address);
-        let mut env: BTreeMap<_, _> =
-            flags.env.iter().map(|(name, value)| (name.clone(), expanded(value))).collect();
         let own = [
             ("SHOAL_SOCKET", socket.display().to_string()),
             ("CONSUL_HTTP_ADDR", http.to_string()),
@@ -191,7 +189,8 @@ impl SandboxCluster {
             ("SANDBOX_DNS", dns.to_string()),
             ("SANDBOX_DISK", disk),
         ];
-        env.extend(own.map(|(variable, value)| (variable.to_owned(), value)));
+        let own = own.map(|(variable, value)| (variable.to_owned(), value)).into();
+        let env = HostVariables::new(own, &flags.env)?.expand()?;
         self.hosts.push(SandboxHost {
             boot: GuestHost::boot(&name, &env),
             args,

@@ -16,6 +16,7 @@ mod applications;
 mod args;
 mod control;
 mod directory;
+mod environment;
 mod explore;
 mod faults;
 mod hosts;

@@ -10,7 +10,7 @@ use super::applications::{MARK, MessageStream, WrapperMessage};
 use super::directory::{HostDescription, SandboxDescription, WRAPPER_SOCKET};
 use super::hosts::PowerState;
 use super::isolation::SandboxNamespaces;
-use super::{processes, proxies};
+use super::{environment, processes, proxies};
 use crate::console::signals::signals_of;
 use anyhow::Context as _;
 use nix::sys::signal::Signal::{SIGCHLD, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
@@ -111,15 +111,10 @@ fn start(
         })?;
     }
     let mut command = Command::new(&words[0]);
-    // These would lead the application to a real cluster.
-    for (name, _) in std::env::vars_os() {
-        if ["SHOAL_", "CONSUL_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
-            command.env_remove(name);
-        }
+    for (name, _) in std::env::vars_os().filter(|(name, _)| environment::is_scrubbed(name)) {
+        command.env_remove(name);
     }
-    let path = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
-    let own = std::env::current_exe()?.parent().map(ToOwned::to_owned);
-    command.env("PATH", std::env::join_paths(std::env::split_paths(&path).chain(own))?);
+    command.env("PATH", environment::search_path()?);
     command.args(&words[1..]).envs(&host.env).envs(proxies::exceptions(sandbox)).env(MARK, mark.to_string());
     let child = command.spawn().context(NotStarted(words[0].clone()))?;
     Ok(Pid::from_raw(child.id().try_into()?))
