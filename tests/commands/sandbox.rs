@@ -304,9 +304,9 @@ async fn report_opens_with_the_timeline() {
 
     server.wait().unwrap();
     let report = || String::from_utf8(subcommand(web, "report").stdout).unwrap();
-    let report = poll(PATIENCE, || Some(report()).filter(|report| report.contains("status 137"))).unwrap();
+    let report = poll(PATIENCE, || Some(report()).filter(|report| report.contains("ended with"))).unwrap();
     let positions =
-        ["power-off db", "db: exited with status 137", "\n\nweb ("].map(|text| report.find(text).unwrap());
+        ["power-off db", "db: ended with the power cut", "\n\nweb ("].map(|text| report.find(text).unwrap());
     assert!(positions.is_sorted(), "{report}");
 }
 

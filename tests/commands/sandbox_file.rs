@@ -155,3 +155,48 @@ fn start_names_a_taken_port_or_a_failed_command() {
         project.wait_for_line(&cause);
     }
 }
+
+#[test]
+fn watcher_keeps_running_and_each_end_is_printed_as_what_it_is() {
+    let project = Project::start(
+        "[[hosts]]\nnames = ['a']\nrun = ['cat; echo input closed', 'true', 'printf Password:; read x']",
+    );
+    project.wait_for_line("on a, `true` exited with status 0");
+    project.wait_for_line("a | Password:");
+
+    project.succeed("power-off a");
+
+    project.wait_for_line("on a, `cat; echo input closed` ended with the power cut");
+    let shown = project.read("log") + &String::from_utf8_lossy(&project.run("report").stdout);
+    assert!(!shown.contains("| input closed") && !shown.contains("status 137"), "{shown}");
+}
+
+#[test]
+fn proxy_gets_its_signal_after_the_applications_of_its_host() {
+    let project = Project::start(&format!(
+        r#"
+[[hosts]]
+names = ["a"]
+run = ["shoal proxy db --listen $SANDBOX_IP:{} && echo proxy >>order", """
+trap 'sleep 3; echo application >>order; kill $!; exit' TERM
+shoal run work -- sleep 600 & wait
+"""]
+"#,
+        TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    ));
+    project.wait_for_line("forwarding");
+
+    project.succeed("restart a");
+
+    assert_eq!(project.read("order"), "application\nproxy\n");
+}
+
+#[test]
+fn each_host_gets_its_own_value_of_a_variable() {
+    let project = Project::start(
+        "env = { DATA = '${SANDBOX_HOST}.data', PATH = 'bin:$PATH' }\n\
+         [[hosts]]\nnames = ['a', 'b']\nrun = ['echo $DATA; exec shoal run work -- sleep 600']",
+    );
+    project.wait_for_line("a | a.data");
+    project.wait_for_line("b | b.data");
+}

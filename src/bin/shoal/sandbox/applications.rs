@@ -24,7 +24,13 @@ const COMMAND_CHARS_MAX: usize = 160;
 pub(super) enum WrapperMessage {
     Hello { host: String, command: String, mark: u64 },
     Done,
+    Ended(ApplicationEnd),
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) enum ApplicationEnd {
     Exited(u8),
+    PowerCut,
 }
 
 /// Carries one JSON value per line.
@@ -52,7 +58,7 @@ type PowerOrder = (PowerState, oneshot::Sender<()>);
 pub(super) struct SandboxApplication {
     command: String,
     orders: mpsc::UnboundedSender<PowerOrder>,
-    status: Arc<OnceLock<u8>>,
+    status: Arc<OnceLock<ApplicationEnd>>,
 }
 
 impl SandboxApplication {
@@ -64,8 +70,7 @@ impl SandboxApplication {
         timeline: SandboxTimeline,
     ) -> Self {
         let (orders, received) = mpsc::unbounded_channel();
-        let (status, command) =
-            (Arc::<OnceLock<u8>>::default(), cut(&on_one_line(&command), COMMAND_CHARS_MAX));
+        let (status, command) = (Arc::new(OnceLock::new()), cut(&on_one_line(&command), COMMAND_CHARS_MAX));
         let (ended, shown) = (Arc::clone(&status), command.clone());
         tokio::spawn(async move {
             attend(stream, received, Arc::clone(&ended), mark).await;
@@ -95,9 +100,10 @@ impl SandboxApplication {
     }
 }
 
-fn describe_end(status: Option<u8>, command: &str) -> String {
+fn describe_end(status: Option<ApplicationEnd>, command: &str) -> String {
     match status {
-        Some(status) => format!("exited with status {status}: {command}"),
+        Some(ApplicationEnd::Exited(status)) => format!("exited with status {status}: {command}"),
+        Some(ApplicationEnd::PowerCut) => format!("ended with the power cut: {command}"),
         None => format!("was killed, or could not start: {command}"),
     }
 }
@@ -105,7 +111,7 @@ fn describe_end(status: Option<u8>, command: &str) -> String {
 async fn attend(
     mut stream: MessageStream,
     mut orders: mpsc::UnboundedReceiver<PowerOrder>,
-    status: Arc<OnceLock<u8>>,
+    status: Arc<OnceLock<ApplicationEnd>>,
     mark: u64,
 ) {
     // Dropping a sender confirms its order.
@@ -118,8 +124,8 @@ async fn attend(
             }
             message = stream.receive() => match message {
                 Some(WrapperMessage::Done) => drop(unconfirmed.pop_front()),
-                Some(WrapperMessage::Exited(code)) => {
-                    status.get_or_init(|| code);
+                Some(WrapperMessage::Ended(end)) => {
+                    status.get_or_init(|| end);
                     return;
                 }
                 _ => break,

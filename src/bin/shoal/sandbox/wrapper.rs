@@ -6,7 +6,7 @@
 //! It forwards SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2. Killing the wrapper kills the application, except for daemons
 //! that overwrite their environment.
 
-use super::applications::{MARK, MessageStream, WrapperMessage};
+use super::applications::{ApplicationEnd, MARK, MessageStream, WrapperMessage};
 use super::directory::{HostDescription, SandboxDescription, WRAPPER_SOCKET};
 use super::hosts::PowerState;
 use super::isolation::SandboxNamespaces;
@@ -47,7 +47,7 @@ pub(super) async fn run(
     let (mark, shown) = (rand::random(), command.join(" ".as_ref()).to_string_lossy().into_owned());
     stream.send(&WrapperMessage::Hello { host: host.name.clone(), command: shown, mark }).await;
 
-    let (mut child, mut status) = (None, None);
+    let (mut child, mut status, mut end) = (None, None, None);
     loop {
         tokio::select! {
             state = stream.receive() => {
@@ -63,7 +63,7 @@ pub(super) async fn run(
                         reap(child, &mut status, &inherited, WaitPidFlag::empty());
                         if was_running {
                             // The command of a daemon has exited with status 0 long ago.
-                            status = Some(KILLED);
+                            (status, end) = (Some(KILLED), Some(ApplicationEnd::PowerCut));
                         }
                         break;
                     }
@@ -85,7 +85,7 @@ pub(super) async fn run(
         }
     }
     let status = status.unwrap_or(KILLED);
-    stream.send(&WrapperMessage::Exited(status)).await;
+    stream.send(&WrapperMessage::Ended(end.unwrap_or(ApplicationEnd::Exited(status)))).await;
     if is_interactive && status == KILLED {
         // A shell restores its terminal only after a job that has died of a signal.
         processes::signal(&[getpid()], SIGKILL);

@@ -42,6 +42,9 @@ impl SystemFront<'_> {
             ["load", "start"] => self.load.start().await,
             ["load", "stop"] => return self.load.stop().await,
             ["hosts", name, "restart"] => self.restart(self.hosts.number_of(name)?).await?,
+            ["hosts", name, "power-off"] => {
+                self.site.lock().await.power_off(self.hosts.number_of(name)?).await?
+            }
             ["hosts", name, "power-on"] => {
                 let (host, mut site) = (self.hosts.number_of(name)?, self.site.lock().await);
                 let was_off = self.power(host).await? == PowerState::Off;

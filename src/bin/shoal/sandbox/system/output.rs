@@ -2,11 +2,15 @@
 
 use std::io::{self, PipeWriter, Write as _};
 use std::sync::Once;
+use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::net::unix::pipe::Receiver;
+use tokio::time::timeout;
 
 /// A longer line is split.
 const LINE_BYTES_MAX: u64 = 64 << 10;
+/// An unfinished line is shown after this time, because it may be a prompt.
+const LINE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How common programs report that they have no route, or no resolver for a public name.
 const SIGNS_OF_NO_INTERNET: [&str; 6] = [
     "etwork is unreachable",
@@ -34,8 +38,10 @@ pub(super) fn show(prefix: String, is_isolated: bool) -> io::Result<PipeWriter> 
     let mut reader = BufReader::new(Receiver::from_owned_fd(reader.into())?);
     tokio::spawn(async move {
         let mut line = Vec::new();
-        while (&mut reader).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await.is_ok_and(|read| read > 0)
-        {
+        while reader.fill_buf().await.is_ok_and(|bytes| !bytes.is_empty()) {
+            timeout(LINE_WAIT_MAX, (&mut reader).take(LINE_BYTES_MAX).read_until(b'\n', &mut line))
+                .await
+                .ok();
             let text = String::from_utf8_lossy(&line);
             io::stderr().write_all(format!("{prefix}{}\n", text.trim_end()).as_bytes()).ok();
             if is_isolated && lacks_internet(&text) {

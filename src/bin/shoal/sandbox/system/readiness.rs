@@ -45,6 +45,7 @@ pub(in crate::sandbox) async fn wait(
             result = Err(error);
             return true;
         }
+        site.announce_ends();
         let obstacle = match (probes.last().map(|probe| &probe.error), closed_port(application, site).await) {
             (None, _) => Some("no probe has finished".to_owned()),
             (Some(Some(error)), closed) => Some(format!(

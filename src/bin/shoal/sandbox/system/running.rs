@@ -14,13 +14,17 @@ use shoal::client::Client;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::fd::OwnedFd;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
+use std::time::Duration;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
 const SHELLS: [&str; 4] = ["sh", "dash", "bash", "busybox"];
+/// The name that `shoal proxy` gives its process.
+const PROXY_NAME: &str = "shoal-proxy";
+const POLL_EVERY: Duration = Duration::from_millis(20);
 const AGENTS_LOG: &str = "agents.log";
 const LINES_SHOWN: usize = 10;
 
@@ -32,7 +36,11 @@ struct RunningCommand {
     /// Its position in the host's `run`.
     position: usize,
     script: String,
+    /// Its standard input stays open, because watchers such as esbuild's exit when that closes.
     wrapper: Child,
+    was_powered_off: bool,
+    /// Its end has been printed.
+    is_announced: bool,
 }
 
 /// Dropping it closes the sandbox's pipe, which ends all of its processes.
@@ -143,23 +151,49 @@ impl<'a> RunningSystem<'a> {
                 output::show(format!("{:width$} | ", self.application.name(host)), self.application.isolate)?
                     .into()
             };
-            let wrapper =
-                self.shell(host, script).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
-            self.commands.push(RunningCommand { host, position, script: script.clone(), wrapper });
+            let wrapper = self
+                .shell(host, script)
+                .stdin(Stdio::piped())
+                .stdout(log.try_clone()?)
+                .stderr(log)
+                .spawn()?;
+            self.commands.push(RunningCommand {
+                host,
+                position,
+                script: script.clone(),
+                wrapper,
+                was_powered_off: false,
+                is_announced: false,
+            });
         }
         Ok(())
     }
 
     /// The commands that have failed, each with its host.
     pub(super) fn failures(&mut self) -> Vec<(usize, String)> {
-        let failure = |RunningCommand { host, script, wrapper, .. }: &mut RunningCommand| {
-            let status = wrapper.try_wait().ok()?.filter(|status| !status.success())?;
-            let end = status
-                .code()
-                .map_or_else(|| "was killed".to_owned(), |code| format!("exited with status {code}"));
-            Some((*host, format!("on {}, `{script}` {end}", self.application.name(*host))))
+        let failure = |command: &mut RunningCommand| {
+            let status = command.status().filter(|status| !status.success())?;
+            Some((command.host, command.describe_end(status, self.application)))
         };
         self.commands.iter_mut().filter_map(failure).collect()
+    }
+
+    /// Prints the ends of commands since the last call, unless their output goes to logs.
+    pub(super) fn announce_ends(&mut self) {
+        for command in self.commands.iter_mut().filter(|command| self.logs.is_none() && !command.is_announced)
+        {
+            if let Some(status) = command.status() {
+                output::say(&command.describe_end(status, self.application));
+                command.is_announced = true;
+            }
+        }
+    }
+
+    pub(in crate::sandbox) async fn power_off(&mut self, host: usize) -> anyhow::Result<()> {
+        for command in self.commands.iter_mut().filter(|command| command.host == host) {
+            command.was_powered_off |= command.status().is_none();
+        }
+        self.ask_host(host, "power-off", json!({})).await.map(drop)
     }
 
     /// Fails if a command has failed.
@@ -168,9 +202,7 @@ impl<'a> RunningSystem<'a> {
     }
 
     pub(super) fn is_running(&mut self, host: usize) -> bool {
-        self.commands
-            .iter_mut()
-            .any(|command| command.host == host && matches!(command.wrapper.try_wait(), Ok(None)))
+        self.commands.iter_mut().any(|command| command.host == host && command.status().is_none())
     }
 
     /// The last lines of each command that has printed something.
@@ -197,11 +229,23 @@ impl<'a> RunningSystem<'a> {
             .collect()
     }
 
-    /// Sends SIGTERM as a supervisor would, but past the shells without a handler, which would not pass it on.
+    /// Sends SIGTERM as a supervisor would, but past the shells without a handler, which would not pass it on. Proxies get it once
+    /// the applications have exited, as with systemd's `After=`.
     pub(in crate::sandbox) fn stop_commands(&self, host: usize) {
         let is_skipped =
             |process, name: &str| SHELLS.contains(&name) && !processes::catches(process, Signal::SIGTERM);
-        processes::signal(&self.first_processes(host, is_skipped), Signal::SIGTERM);
+        let is_proxy = |process: &Pid| processes::name_of(*process).is_some_and(|name| name == PROXY_NAME);
+        let (mut proxies, mut applications): (Vec<Pid>, Vec<Pid>) =
+            self.first_processes(host, is_skipped).into_iter().partition(is_proxy);
+        processes::signal(&applications, Signal::SIGTERM);
+        tokio::spawn(async move {
+            while !applications.is_empty() {
+                tokio::time::sleep(POLL_EVERY).await;
+                applications.retain(|process| processes::name_of(*process).is_some());
+            }
+            proxies.retain(is_proxy);
+            processes::signal(&proxies, Signal::SIGTERM);
+        });
     }
 
     /// Kills each server with its workers, and spares `shoal run`.
@@ -277,6 +321,20 @@ impl<'a> RunningSystem<'a> {
 }
 
 impl RunningCommand {
+    /// `None` while it runs.
+    fn status(&mut self) -> Option<ExitStatus> {
+        self.wrapper.try_wait().ok()?
+    }
+
+    fn describe_end(&self, status: ExitStatus, application: &SystemFile) -> String {
+        let end = match status.code() {
+            _ if self.was_powered_off => "ended with the power cut".to_owned(),
+            Some(code) => format!("exited with status {code}"),
+            None => "was killed".to_owned(),
+        };
+        format!("on {}, `{}` {end}", application.name(self.host), self.script)
+    }
+
     fn pid(&self) -> Option<Pid> {
         Some(Pid::from_raw(self.wrapper.id()?.cast_signed()))
     }

@@ -129,7 +129,7 @@ async fn run_script(
     Ok(code.into())
 }
 
-/// Serves the control API and reports failed commands, until the hosts are gone.
+/// Serves the control API and reports the ends of commands, until the hosts are gone.
 async fn answer(front: &SystemFront<'_>, listener: ControlListener) -> anyhow::Error {
     let (sender, mut requests) = mpsc::unbounded_channel();
     listener.serve(move |path, body| {
@@ -138,16 +138,14 @@ async fn answer(front: &SystemFront<'_>, listener: ControlListener) -> anyhow::E
         async { response.await? }
     });
     let watch = async {
-        let (mut ticks, mut known) = (interval(WATCH_EVERY), Vec::new());
+        let mut ticks = interval(WATCH_EVERY);
         loop {
             ticks.tick().await;
             let mut site = front.site.lock().await;
             if site.has_ended() {
                 return anyhow!("the process of the hosts has ended");
             }
-            let failures = site.failures();
-            failures.iter().filter(|failure| !known.contains(*failure)).for_each(|(_, text)| say(text));
-            known = failures;
+            site.announce_ends();
         }
     };
     let (mut watch, mut pending) = (pin!(watch), FuturesUnordered::new());
