@@ -1,9 +1,9 @@
 //! Small files with what the agent has observed, so that a restart changes neither its alerts nor its port checks.
 //!
-//! Nothing waits for a write, and a failure is only logged, because other agents remember the same or this one can learn it again.
+//! Nothing waits for a write, because other agents remember the same or this one can learn it again. A failed write is repeated.
 //! Each file has the name of the cluster and a list of rows. Releases ignore the files that they do not know.
 
-use super::{format, new_name, read_file};
+use super::{WriteBackoff, format, new_name, read_file};
 use crate::host::edge::disk::{OpenMode, disk};
 use crate::host::edge::task;
 use crate::model::Port;
@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 /// The pause after a write, so that changes to thousands of services do not keep the disk busy.
 const PAUSE_PER_BYTE: Duration = Duration::from_micros(2);
+/// The shortest time between two attempts while the content keeps changing.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
 
 /// The content of one file. A clone is cheap.
@@ -126,13 +127,31 @@ pub(crate) fn fuzz_caches(payload: &[u8]) {
 }
 
 async fn save_changes<T: CachedRows>(dir: PathBuf, cluster: String, mut latest: watch::Receiver<T>) {
-    while latest.changed().await.is_ok() {
+    let mut backoff = WriteBackoff::default();
+    let mut is_failing = false;
+    loop {
+        let next_change = if is_failing {
+            // A change ends the back-off early, because it may need no room.
+            tokio::time::timeout(backoff.next_pause(), latest.changed()).await.unwrap_or(Ok(()))
+        } else {
+            backoff.reset();
+            latest.changed().await
+        };
+        if next_change.is_err() {
+            return;
+        }
         let content = latest.borrow_and_update().clone();
         let (dir, cluster) = (dir.clone(), cluster.clone());
         match task::spawn_blocking(move || write(&dir, &cluster, &content)).await {
-            Ok(Ok(bytes)) => tokio::time::sleep(PAUSE_PER_BYTE * bytes as u32).await,
+            Ok(Ok(bytes)) => {
+                is_failing = false;
+                tokio::time::sleep(PAUSE_PER_BYTE * bytes as u32).await;
+            }
             Ok(Err(error)) => {
-                tracing::debug!(%error, file = T::FILE, "cannot save a cache");
+                if !is_failing {
+                    tracing::debug!(%error, file = T::FILE, "cannot save a cache");
+                }
+                is_failing = true;
                 tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
             }
             Err(_) => return,
@@ -154,7 +173,11 @@ fn write<T: CachedRows>(dir: &Path, cluster: &str, content: &T) -> io::Result<us
     } else {
         let bytes = format::encode(&(cluster, rows)).map_err(io::Error::other)?;
         let mut file = disk().open(&new, OpenMode::Truncate)?;
-        file.write_all(&bytes)?;
+        if let Err(error) = file.write_all(&bytes) {
+            // Otherwise each attempt would keep whatever room the disk has regained.
+            file.resize(0).ok();
+            return Err(error);
+        }
         file.sync()?;
         disk().rename(&new, &dir.join(T::FILE))?;
         disk().sync_dir(dir)?;
@@ -162,4 +185,31 @@ fn write<T: CachedRows>(dir: &Path, cluster: &str, content: &T) -> io::Result<us
     }
     T::REPLACES.iter().try_for_each(|name| remove(name))?;
     Ok(size)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::sleep;
+
+    /// The paused clock does not advance during a write.
+    #[tokio::test(start_paused = true)]
+    async fn failed_write_is_repeated_without_a_further_change_and_only_until_it_succeeds() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(PortsIgnoringEof::FILE);
+        let obstacle = dir.path().join(new_name(PortsIgnoringEof::FILE));
+        std::fs::create_dir(&obstacle).unwrap();
+        let file = CacheFile::<PortsIgnoringEof>::open(dir.path(), "dc1", &Handle::current());
+        file.follow(&PortsIgnoringEof(BTreeSet::from([80])));
+        sleep(Duration::from_secs(600)).await;
+        assert!(!path.exists());
+
+        std::fs::remove_dir(&obstacle).unwrap();
+        sleep(Duration::from_secs(6)).await;
+        assert_eq!(read::<Port>(&path, "dc1"), [80]);
+
+        std::fs::remove_file(&path).unwrap();
+        sleep(Duration::from_secs(600)).await;
+        assert!(!path.exists(), "a saved file was written again");
+    }
 }

@@ -8,6 +8,7 @@
 //! second file, synced and renamed. After a crash at any byte either the old or the new content is there. A file that
 //! cannot be read is renamed and never deleted.
 
+mod backoff;
 mod caches;
 pub(in crate::node) mod catalog;
 pub(super) mod commit_queue;
@@ -27,6 +28,7 @@ mod store;
 mod tests;
 mod writer;
 
+pub(crate) use backoff::WriteBackoff;
 #[cfg(feature = "agent")]
 pub(crate) use caches::fuzz_caches;
 pub(in crate::node) use caches::{CacheFile, PortsIgnoringEof, WatchedListeners};

@@ -17,6 +17,7 @@ use crate::host::edge::disk::{DiskFile, OpenMode, disk};
 use crate::host::edge::task;
 use crate::model::Instant;
 use crate::node::clock;
+use crate::node::persist::WriteBackoff;
 use serde::{Deserialize, Serialize};
 use std::io::{self, BufReader, BufWriter, ErrorKind, Read as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -208,12 +209,14 @@ impl TableWriter {
 
     async fn keep_saved(self: Arc<Self>) {
         let additions = || self.recorder.table().additions();
+        let mut backoff = WriteBackoff::default();
         loop {
             let saved_additions = additions();
             let Some(bytes) = self.save(false).await else {
-                sleep(CHANGES_WAIT).await;
+                sleep(backoff.next_pause()).await;
                 continue;
             };
+            backoff.reset();
             let due = tokio::time::Instant::now() + CHANGES_WAIT;
             sleep(Duration::from_secs(bytes / WRITTEN_BYTES_PER_S).clamp(PAUSE_MIN, CHANGES_WAIT)).await;
             while additions() == saved_additions && timeout_at(due, self.recorder.changed()).await.is_ok() {}
