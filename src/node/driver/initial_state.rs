@@ -28,11 +28,13 @@ pub(super) struct InitialState {
     pub(super) local: LocalState,
     pub(super) address_book: Vec<SocketAddr>,
     pub(super) former: Vec<FormerName>,
-    has_new_former_names: bool,
     /// Leaves the cluster of the last run, if this one is in another.
     pub(super) farewell: Option<Farewell>,
     pub(super) drains: DrainLedger,
-    /// These four follow what is on disk.
+    /// Whether [`Self::commit`] failed to write a file, so that the loop has to try again.
+    pub(super) is_unsaved: bool,
+    /// These five follow what is on disk.
+    pub(super) saved_former: Vec<FormerName>,
     pub(super) saved_drains: DrainLedger,
     join_setting: JoinSetting,
     pub(super) membership: SavedMembership,
@@ -120,7 +122,6 @@ impl InitialState {
             index_seed: index_after(clock::unix_micros().max(reserve.index_limit())),
             local,
             address_book,
-            has_new_former_names: former != former_names,
             former,
             farewell,
             drains: if plan.lineage == Lineage::OtherCluster {
@@ -128,6 +129,8 @@ impl InitialState {
             } else {
                 drains.clone()
             },
+            is_unsaved: false,
+            saved_former: former_names,
             saved_drains: drains,
             membership,
             holders,
@@ -166,14 +169,17 @@ impl InitialState {
             passed_deadline: plan.decision.passed_deadline(),
             members: Some(plan.members.clone()),
         };
-        let names = if self.has_new_former_names { dir.save_former_names(&self.former) } else { Ok(()) };
-        let written = names
+        let written = dir
+            .save_changed_former_names(&mut self.saved_former, &self.former)
             .and_then(|()| {
                 self.holders.save_with_state(dir, (self.local.fact_table(), generation), || dir.save(&state))
             })
             .and_then(|()| dir.save_drains(&mut self.saved_drains, &self.drains))
             .and_then(|()| dir.save_membership(&mut self.membership, &membership));
-        match self.reserve.follow(dir, written, Vec::new(), (generation, self.index_seed + INDEXES_AHEAD)) {
+        let result =
+            self.reserve.follow(dir, written, Vec::new(), (generation, self.index_seed + INDEXES_AHEAD));
+        self.is_unsaved = result.is_err() || !self.reserve.is_current();
+        match result {
             // A returning node starts anyway, because its registrations are needed now.
             Err(error) if self.last_generation.is_some() => {
                 tracing::error!(

@@ -182,7 +182,7 @@ impl BoundNode {
             StateWriter::start(
                 dir,
                 run.membership,
-                run.former.clone(),
+                run.saved_former,
                 run.holders,
                 run.reserve,
                 run.saved_drains,
@@ -196,6 +196,9 @@ impl BoundNode {
         links.links.set_preference(setup.preference);
         let mut commits = CommitQueue::new(writer, &run.address_book, run.former.clone());
         commits.follow_index(index_seed, now);
+        if run.is_unsaved {
+            commits.changed(now);
+        }
         let joiner = Joiner::new(identity.addr, setup.join, now);
         let programs = JoinPrograms::new(setup.join_programs, runtime.clone());
         let storage = StateKeeper::new(commits, setup.data_dir, setup.keys);

@@ -14,7 +14,7 @@ use crate::model::{Instant, KeyId, KeyMaterial, LocalState, ServiceRecord, is_lo
 use crate::node::clock::Clock;
 use crate::node::persist::former::FormerName;
 use crate::node::persist::pending::{DeferredReply, DiskNeed, PendingCommand, answer_later};
-use crate::node::persist::{Content, StateWriter, WriteRequest};
+use crate::node::persist::{Content, StateWriter, WriteBackoff, WriteRequest};
 use crate::node::request::{Reply, RequestError};
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -75,6 +75,8 @@ pub(in crate::node) struct CommitQueue {
     /// No write starts before this time after a failed one.
     not_before: Instant,
     failing: bool,
+    /// For writes that saved everything except the file `reserve`.
+    reserve_backoff: WriteBackoff,
     /// Whether the current write was reported as hanging.
     is_hanging: bool,
     /// The addresses that are saved, in the address book or as members, and those in the current write.
@@ -95,7 +97,7 @@ pub(in crate::node) enum CommitResult {
 }
 
 impl CommitQueue {
-    /// `book` and `former_names` must already be on disk.
+    /// `book` and `former_names` must be on disk already, or the caller must schedule a write.
     pub(in crate::node) fn new(
         writer: Option<StateWriter>,
         book: &[SocketAddr],
@@ -111,6 +113,7 @@ impl CommitQueue {
             write_at: None,
             not_before: Instant::START,
             failing: false,
+            reserve_backoff: WriteBackoff::default(),
             is_hanging: false,
             book: book.iter().copied().collect(),
             book_in_flight: BTreeSet::new(),
@@ -334,6 +337,12 @@ impl CommitQueue {
                 if std::mem::take(&mut self.failing) {
                     tracing::info!("the state file is written again");
                 }
+                if self.writer.as_ref().is_some_and(StateWriter::is_reserve_behind) {
+                    let pause = self.reserve_backoff.next_pause();
+                    self.write_by(now + pause);
+                } else {
+                    self.reserve_backoff.reset();
+                }
                 CommitResult::Durable(changes, tried)
             }
             Err(error) => {
@@ -504,6 +513,26 @@ mod tests {
         assert_eq!(r.next_wake(), Some(NOW + RETRY));
         r.in_flight = vec![change()];
         assert!(matches!(r.settle(Ok(()), NOW), CommitResult::Durable(c, _) if c.len() == 1));
+    }
+
+    #[tokio::test]
+    async fn write_that_saves_everything_but_the_reserve_is_repeated() {
+        async fn write(queue: &mut CommitQueue) {
+            queue.changed_for_good(Instant::START);
+            assert!(queue.advance(&agent(), &Clock::start()).is_empty());
+            let result = queue.finished().await;
+            assert!(matches!(queue.settle(result, NOW), CommitResult::Durable(..)));
+        }
+        let (dir, mut queue) = on_disk();
+        let reserve = dir.path().join("reserve");
+        std::fs::create_dir(&reserve).expect("something in the way");
+        write(&mut queue).await;
+        assert_eq!(queue.next_wake(), Some(NOW + Duration::from_secs(1)));
+
+        std::fs::remove_dir(&reserve).expect("is removed");
+        write(&mut queue).await;
+        assert!(reserve.is_file());
+        assert_eq!(queue.next_wake(), None);
     }
 
     #[test]

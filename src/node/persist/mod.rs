@@ -351,6 +351,19 @@ impl DataDir {
         self.replace(FORMER, &names)
     }
 
+    /// Saves `names` if they differ from `kept`, which follows what is on disk.
+    pub(crate) fn save_changed_former_names(
+        &self,
+        kept: &mut Vec<FormerName>,
+        names: &[FormerName],
+    ) -> Result<(), DataDirError> {
+        if kept.as_slice() != names {
+            self.save_former_names(names)?;
+            *kept = names.to_vec();
+        }
+        Ok(())
+    }
+
     fn replace(&self, name: &str, value: &impl Serialize) -> Result<(), DataDirError> {
         let bytes = format::encode(value).map_err(|e| self.not_encoded(name, e))?;
         self.replace_file(name, &bytes)

@@ -114,6 +114,11 @@ impl ReserveFile {
         self.note.index_limit
     }
 
+    /// Whether the last write of the file succeeded.
+    pub(crate) const fn is_current(&self) -> bool {
+        self.is_current
+    }
+
     /// Repeats the withdrawals on the restored state.
     pub(crate) fn restore(&self, state: &mut LocalState, now: Instant) {
         // Exits come last: a holder that the state lacks may have kept the instance there for a later drain.

@@ -36,8 +36,13 @@ pub(crate) struct WriteRequest {
     pub(crate) is_last: bool,
 }
 
-/// The result of a write, and the keyring that is on disk afterwards.
-type WriteOutcome = (Result<(), String>, Option<Keyring>);
+/// The result of a write, and what is on disk afterwards.
+#[derive(Debug)]
+struct WriteOutcome {
+    result: Result<(), String>,
+    keyring: Option<Keyring>,
+    is_reserve_behind: bool,
+}
 
 /// The files of the data directory, with what they hold.
 struct SavedFiles {
@@ -68,10 +73,7 @@ impl SavedFiles {
         };
         dir.save_drains(&mut self.drains, &request.drains)?;
         dir.save_membership(&mut self.kept, &membership)?;
-        if self.former_names != request.former_names {
-            dir.save_former_names(&request.former_names)?;
-            self.former_names.clone_from(&request.former_names);
-        }
+        dir.save_changed_former_names(&mut self.former_names, &request.former_names)?;
         let (fact_table, generation) =
             (request.content.local.fact_table().clone(), request.content.author.generation);
         self.holders.save_with_state(&dir, (&fact_table, generation), || self.store.write(request))
@@ -85,6 +87,7 @@ pub(crate) struct StateWriter {
     results: mpsc::Receiver<WriteOutcome>,
     /// The keyring on disk, as of the last write.
     keyring: Option<Keyring>,
+    is_reserve_behind: bool,
     thread: Option<JoinHandle<()>>,
     /// When the current write began.
     began: Option<Instant>,
@@ -110,18 +113,36 @@ impl StateWriter {
         let serve = async move {
             while let Some(request) = inbox.recv().await {
                 let result = task::block(|| files.write(request)).await.map_err(|error| error.to_string());
-                if outbox.send((result, files.kept.keyring.clone())).await.is_err() {
+                let outcome = WriteOutcome {
+                    result,
+                    keyring: files.kept.keyring.clone(),
+                    is_reserve_behind: !files.reserve.is_current(),
+                };
+                if outbox.send(outcome).await.is_err() {
                     return;
                 }
             }
         };
         let thread = TaskThread::new("shoal-state")?.start(serve, drop)?;
-        Ok(Self { requests: Some(requests), results, keyring, thread, began: None, path })
+        Ok(Self {
+            requests: Some(requests),
+            results,
+            keyring,
+            is_reserve_behind: false,
+            thread,
+            began: None,
+            path,
+        })
     }
 
     /// The keyring on disk, which the next start will read.
     pub(crate) const fn keyring(&self) -> Option<&Keyring> {
         self.keyring.as_ref()
+    }
+
+    /// Whether the last write failed to save the file `reserve`. That alone need not fail the write.
+    pub(crate) const fn is_reserve_behind(&self) -> bool {
+        self.is_reserve_behind
     }
 
     /// Whether there is a write whose result has not been received yet.
@@ -157,10 +178,11 @@ impl StateWriter {
         }
         let result = self.results.recv().await;
         self.began = None;
-        let Some((result, keyring)) = result else {
+        let Some(WriteOutcome { result, keyring, is_reserve_behind }) = result else {
             return Err("the thread that writes the state file has died".to_owned());
         };
         self.keyring = keyring;
+        self.is_reserve_behind = is_reserve_behind;
         result
     }
 }
