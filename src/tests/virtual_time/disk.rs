@@ -108,6 +108,9 @@ pub(super) struct SimulatedDisk {
     fault: Option<(DiskFault, Duration)>,
     /// How many calls a fault has failed, delayed or warned of a full disk.
     pub(super) faulted_calls: u64,
+    /// The files that could not be opened for writing, and have been neither opened nor removed since. The paths have no
+    /// extension, so that `state.new` counts as `state`.
+    pub(super) unwritten: BTreeSet<PathBuf>,
     /// The target of each rename, with the hash of the content that it received.
     renames: BTreeSet<(PathBuf, u64)>,
     /// Is notified of each call that changes something.
@@ -122,6 +125,7 @@ impl SimulatedDisk {
             calls: VecDeque::new(),
             fault: None,
             faulted_calls: 0,
+            unwritten: BTreeSet::new(),
             renames: BTreeSet::new(),
             on_write: Rc::default(),
         }
@@ -252,7 +256,12 @@ impl HostDisk for ProcessDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
         let inode = call(|disk| {
             if mode != OpenMode::Read {
-                disk.begin_change()?;
+                let file = path.with_extension("");
+                if let Err(error) = disk.begin_change() {
+                    disk.unwritten.insert(file);
+                    return Err(error);
+                }
+                disk.unwritten.remove(&file);
             }
             match (disk.files.find(path), mode) {
                 (Ok(_), OpenMode::CreateShared | OpenMode::CreatePrivate) => {
@@ -297,7 +306,10 @@ impl HostDisk for ProcessDisk {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         call(|disk| {
-            disk.begin_change().and_then(|()| disk.files.relink(disk.files.find(path)?, split(path).0, None))
+            disk.begin_change()?;
+            disk.unwritten.remove(&path.with_extension(""));
+            let inode = disk.files.find(path)?;
+            disk.files.relink(inode, split(path).0, None)
         })
     }
 

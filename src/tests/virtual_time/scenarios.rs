@@ -1,5 +1,6 @@
 //! Days that are written by hand: the shrunk schedules of bugs, and tests that would otherwise wait in real time.
 
+mod failed_writes;
 mod impostor;
 mod outages;
 mod port_checks;
