@@ -37,13 +37,9 @@ enum ClientKind {
     Python,
 }
 
-/// Listens at a port once its control file says "go", and exits when that file is gone. Does nothing as a test.
-#[test]
-fn server_process() {
-    let (Ok(control), Ok(port)) = (std::env::var("SERVER_CONTROL"), std::env::var("SERVER_PORT")) else {
-        return;
-    };
-    let (control, port) = (Path::new(&control), port.parse::<u16>().expect("a port"));
+/// Listens at a port once its control file says "go", and exits when that file is gone.
+fn server_process(control: &Path) {
+    let port: u16 = std::env::var("SERVER_PORT").expect("is set").parse().expect("a port");
     let until = async |holds: &dyn Fn(Option<String>) -> bool| {
         while !holds(fs::read_to_string(control).ok()) {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -81,7 +77,7 @@ impl HeldServer {
         let control = place.path(&format!("control-{}", rand::random::<u64>()));
         fs::write(&control, "").expect("is written");
         let program = std::env::current_exe().expect("the test program has a path");
-        let arguments = ["--exact", "holders::server_process"];
+        let arguments = ["--exact", "holders::random_days_of_the_rust_client"];
         let mut command = match kind {
             ClientKind::Command => shoal(),
             ClientKind::Rust => Command::new(&program),
@@ -267,8 +263,12 @@ fn random_days_of_the_command() {
     shoal_testkit::seeds(0..3).for_each(|seed| random_day(ClientKind::Command, seed));
 }
 
+/// [`HeldServer`] runs this test again in a process of its own, where it acts as the server.
 #[test]
 fn random_days_of_the_rust_client() {
+    if let Some(control) = std::env::var_os("SERVER_CONTROL") {
+        return server_process(Path::new(&control));
+    }
     shoal_testkit::seeds(3..6).for_each(|seed| random_day(ClientKind::Rust, seed));
 }
 

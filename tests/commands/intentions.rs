@@ -156,25 +156,27 @@ fn processes_on_different_ports_are_two_instances_unless_one_is_meant() {
     assert_eq!(second_id("[[service]]\nname = 'web'", json!({}), true), "web");
 }
 
-/// Does nothing as a test.
-#[test]
-fn notifying_process() {
-    let (Ok(message), Ok(socket)) = (std::env::var("NOTIFICATION"), std::env::var("NOTIFY_SOCKET")) else {
-        return;
-    };
+/// Sends `message` to its service manager, and waits for the end of its input.
+fn notifying_process(message: &str) {
+    let socket = std::env::var("NOTIFY_SOCKET").unwrap();
     UnixDatagram::unbound().unwrap().send_to(message.as_bytes(), socket).unwrap();
     std::io::stdin().read_line(&mut String::new()).unwrap();
 }
 
+/// Runs itself again as the server.
 #[test]
 fn server_cannot_become_the_main_process_of_its_unit() {
+    if let Ok(message) = std::env::var("NOTIFICATION") {
+        return notifying_process(&message);
+    }
     let place = Place::new();
     let agent = place.start("one", &[]);
     let manager = UnixDatagram::bind(place.path("notify")).unwrap();
     manager.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut command = shoal();
     command.args(["run", "web", "--ttl", "1h", "--"]).arg(std::env::current_exe().unwrap());
-    command.args(["--exact", "intentions::notifying_process"]).stdin(Stdio::piped()).stdout(Stdio::null());
+    command.args(["--exact", "intentions::server_cannot_become_the_main_process_of_its_unit"]);
+    command.stdin(Stdio::piped()).stdout(Stdio::null());
     command.env("SHOAL_SOCKET", agent.socket()).env("NOTIFY_SOCKET", place.path("notify"));
     agent.put(REGISTER, r#"{"Name": "web"}"#);
 

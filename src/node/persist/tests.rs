@@ -341,24 +341,25 @@ fn failed_write_returns_an_error_and_keeps_the_old_state() {
     assert_eq!(data.load().expect("loads"), Some(saved_with(3)));
 }
 
-/// The writer process that the next test starts and kills. Without the environment variable it does nothing.
-#[test]
-fn writer_process_for_the_kill_test() {
-    let Some(path) = std::env::var_os("SHOAL_TEST_WRITER_DIR") else { return };
-    let data = DataDir::open(Path::new(&path)).expect("opens");
+fn save_until_killed(path: &Path) {
+    let data = DataDir::open(path).expect("opens");
     let start = data.load().expect("loads").map_or(0, |s| s.generation.0);
     for generation in start + 1..=u64::MAX {
         data.save(&saved_with(generation)).expect("saves");
     }
 }
 
+/// Runs itself again as the writer.
 #[test]
 fn killed_writer_leaves_a_complete_state() {
+    if let Some(path) = std::env::var_os("SHOAL_TEST_WRITER_DIR") {
+        return save_until_killed(Path::new(&path));
+    }
     let dir = dir();
     let mut last = 0;
     for round in 0..8_u64 {
         let mut writer = Command::new(std::env::current_exe().expect("this test"))
-            .args(["--exact", "node::persist::tests::writer_process_for_the_kill_test"])
+            .args(["--exact", "node::persist::tests::killed_writer_leaves_a_complete_state"])
             .env("SHOAL_TEST_WRITER_DIR", dir.path())
             .stdout(Stdio::null())
             .spawn()

@@ -293,12 +293,9 @@ fn refuses_a_change_that_neither_file_can_hold_and_continues_later() {
 /// becomes, so each round of changes ends with a merge.
 const SLOTS: usize = 12;
 
-/// The process that the next test starts and kills: it confirms each change with a line. Without the environment
-/// variable it does nothing.
-#[test]
-fn journal_process_for_the_kill_test() {
-    let Some(path) = std::env::var_os("SHOAL_TEST_JOURNAL_DIR") else { return };
-    let data = DataDir::open(Path::new(&path)).expect("opens");
+/// Confirms each change with a line.
+fn change_until_killed(path: &Path) {
+    let data = DataDir::open(path).expect("opens");
     let mut state = data.load().expect("loads").map(|saved| saved.restore(MOMENT)).unwrap_or_default();
     let first = changes_in(&state).last().map_or(0, |last| last + 1);
     let mut store = StateStore::new(data);
@@ -321,8 +318,12 @@ fn changes_in(state: &LocalState) -> Vec<usize> {
     numbers
 }
 
+/// Runs itself again as the process that it kills.
 #[test]
 fn killed_process_keeps_every_confirmed_change() {
+    if let Some(path) = std::env::var_os("SHOAL_TEST_JOURNAL_DIR") {
+        return change_until_killed(Path::new(&path));
+    }
     let kills = shoal_testkit::scaled(12).max(12);
     let dir = dir();
     let mut rng = SmallRng::seed_from_u64(3);
@@ -332,7 +333,7 @@ fn killed_process_keeps_every_confirmed_change() {
             .args([
                 "--exact",
                 "--nocapture",
-                "node::persist::tests::journal::journal_process_for_the_kill_test",
+                "node::persist::tests::journal::killed_process_keeps_every_confirmed_change",
             ])
             .env("SHOAL_TEST_JOURNAL_DIR", dir.path())
             .stdout(Stdio::piped())
