@@ -173,12 +173,10 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs IPv6; the step ipv6 of .ci/run runs it"]
     fn listener_for_ipv6_alone_serves_no_ipv4_address() {
         for is_v6_only in [false, true] {
-            // A host may lack IPv6.
-            let Ok(socket) = socket2::Socket::new(socket2::Domain::IPV6, socket2::Type::STREAM, None) else {
-                return;
-            };
+            let socket = socket2::Socket::new(socket2::Domain::IPV6, socket2::Type::STREAM, None).unwrap();
             socket.set_only_v6(is_v6_only).unwrap();
             socket.bind(&"[::]:0".parse::<SocketAddr>().unwrap().into()).unwrap();
             socket.listen(1).unwrap();

@@ -377,15 +377,15 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs IPv6; the step ipv6 of .ci/run runs it"]
     async fn reports_the_ipv6_address_of_a_closed_port() {
-        if bind("[::1]:0".parse().expect("valid"), false).is_ok() {
-            reports_a_closed_port_and_goes_on("[::1]:0").await;
-        }
+        reports_a_closed_port_and_goes_on("[::1]:0").await;
     }
 
     #[tokio::test]
+    #[ignore = "needs IPv6; the step ipv6 of .ci/run runs it"]
     async fn dual_stack_socket_reaches_ipv4_peers() {
-        let Ok(bound) = bind("[::]:0".parse().expect("valid"), true) else { return };
+        let bound = bind("[::]:0".parse().expect("valid"), true).expect("the host has IPv6");
         let port = bound.local_addr().expect("is bound").port();
         let mut dual = GossipSocket::new(bound).expect("is driven");
         let (mut a, a_addr) = socket("127.0.0.1:0");
