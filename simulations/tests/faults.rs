@@ -130,8 +130,7 @@ fn node_cut_off_in_one_direction_causes_no_false_failures() {
             world.impair(&links, Impairment::CUT);
             world.run_for(secs(60));
             no_false_failures(&world);
-            let shown = world.status(hosts[0], hosts[3]);
-            println!("{links:?}: shown as {shown:?}");
+            assert_eq!(world.status(hosts[0], hosts[3]), Some(MemberStatus::Failed), "{links:?}");
             world.heal();
             converge(&mut world, secs(10));
             stays_converged(&mut world, secs(20));

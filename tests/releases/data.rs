@@ -273,16 +273,23 @@ fn guard_knows_every_file_of_a_data_directory() {
     assert!(names.is_empty(), "{names:?}: add each to FILES, and make recording/record.py produce it");
 }
 
-/// A file that is new since the last release cannot have a sample yet, but must get one with the next.
+/// Those of [`FILES`] that are new since the last release. They cannot have a sample yet, but must get one with the next.
+const UNRELEASED_FILES: &[&str] = &[];
+
+/// A release that is being recorded must have all samples itself.
 #[test]
-fn recorded_release_has_a_sample_of_every_file() {
-    let Some(release) = crate::listing::recorded() else { return };
-    let has = |file: &str| release.join(file).exists() || release.join(OUTAGE).join(file).exists();
-    let missing: Vec<&&str> =
-        FILES.iter().filter(|file| !has(file) && !REPLACED_FILES.contains(file)).collect();
+fn every_file_has_a_sample() {
+    let (releases, exempt) = match crate::listing::recorded() {
+        Some(release) => (vec![release], REPLACED_FILES),
+        None => (crate::listing::releases(), UNRELEASED_FILES),
+    };
+    let has = |file: &str| {
+        releases.iter().any(|release| release.join(file).exists() || release.join(OUTAGE).join(file).exists())
+    };
+    let missing: Vec<&str> =
+        FILES.iter().copied().filter(|file| !has(file) && !exempt.contains(file)).collect();
     assert!(
         missing.is_empty(),
-        "{} lacks {missing:?}: make recording/record.py produce them",
-        release.display()
+        "{releases:?} lack {missing:?}: make recording/record.py produce them, and list them in UNRELEASED_FILES until the next release"
     );
 }
