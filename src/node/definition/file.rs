@@ -130,12 +130,25 @@ pub(crate) fn read(
 
 /// Reports a check with an invalid address. It can never pass, so its service would never be used.
 fn check_target(check: &RawCheck, value: &Json, note: &mut Note<'_>) {
-    let Some(target) = check.target().filter(|target| target.check_address().is_err()) else { return };
+    let Some(target) = check.target() else { return };
     let expected = match target {
+        CheckTarget::Http(http) if has_variable_in_host(&http.url) => {
+            "expected a host name or an IP address, because Shoal does not expand variables"
+        }
+        _ if target.check_address().is_ok() => return,
         CheckTarget::Http(_) => "expected a URL such as \"http://127.0.0.1:8080/health\"",
         _ => "expected HOST:PORT, such as \"127.0.0.1:8080\"",
     };
     note(&place_of(value, target.as_str()).unwrap_or_default(), expected, true);
+}
+
+/// Whether the host or port of `url` is a placeholder such as `${LOCAL_IP}` or `{{ip}}`. The URL standard allows those characters in
+/// a host, but no such name resolves.
+fn has_variable_in_host(url: &str) -> bool {
+    let Some((_, rest)) = url.split_once("://") else { return false };
+    let authority = rest.split_once(['/', '?', '#']).map_or(rest, |(authority, _)| authority);
+    let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
+    host.contains(['$', '{', '}'])
 }
 
 /// Converts an error message of the API for a reader who wrote a file.
@@ -193,4 +206,27 @@ fn text_of<'a>(value: &'a Json, key: &str) -> Option<&'a str> {
 /// Whether the check runs a program.
 pub(crate) fn is_script(check: &CheckDefinition) -> bool {
     matches!(&check.kind, CheckKind::ActiveCheck(p) if matches!(p.target, CheckTarget::Script { .. }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn faults(url: &str) -> Vec<String> {
+        let check = serde_json::json!({"name": "up", "http": url, "interval": "5s"}).to_string();
+        let value = crate::node::definition::parse(check.as_bytes()).expect("is JSON");
+        let (_, remarks) = read(value, false, Notation::Colon).expect("is a check");
+        remarks.into_iter().filter(|remark| remark.is_fault).map(|remark| remark.text).collect()
+    }
+
+    #[test]
+    fn variable_is_a_fault_only_in_the_host_of_a_url() {
+        for url in ["http://${LOCAL_IP}:80/health", "http://$LOCAL_IP", "https://user@{{ip}}/"] {
+            let found = faults(url);
+            assert!(matches!(&found[..], [text] if text.ends_with("expand variables")), "{url}: {found:?}");
+        }
+        for url in ["http://user:pa$$@db/", "http://db/$metadata", "http://db?filter={}"] {
+            assert_eq!(faults(url), Vec::<String>::new(), "{url}");
+        }
+    }
 }
