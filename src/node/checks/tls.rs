@@ -65,7 +65,7 @@ pub(super) async fn connect(
     protocols: &[&[u8]],
     context: &Context,
 ) -> Result<Secured, CheckFault> {
-    let failed = |error| CheckFault::at("tls", &plain_error(error));
+    let failed = |error: std::io::Error| CheckFault::at("tls", &plain_error(error));
     let wanted = if tls.server_name.is_empty() { &endpoint.host } else { &tls.server_name };
     let name = ServerName::try_from(wanted.clone()).map_err(|_| {
         CheckFault::new(format!("tls: server name {wanted:?}: expected a host name or an address"))
@@ -96,7 +96,29 @@ pub(super) async fn connect(
     {
         result = handshake(endpoint.connect(context).await?, newer).await;
     }
-    result.map_err(failed)
+    result.map_err(|error| match remedy(&error) {
+        Some(remedy) => CheckFault::new(format!("{}; {remedy}", failed(error))),
+        None => failed(error),
+    })
+}
+
+/// How to make a check accept the certificate that it has rejected. Commands have no flags for TLS, so this names the keys.
+fn remedy(error: &std::io::Error) -> Option<&'static str> {
+    use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
+    if matches!(
+        cause,
+        Some(rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }))
+    ) {
+        Some("to expect another name, define the check in a file with tls_server_name")
+    } else if may_lack_issuer(error) {
+        Some(
+            "add the certificate or its CA to the host's trust store or the agent's SSL_CERT_FILE, or define the check \
+             in a file with tls_skip_verify = true",
+        )
+    } else {
+        None
+    }
 }
 
 /// Whether another trust store could make the handshake succeed. A renewed CA with the old name causes a bad signature, and

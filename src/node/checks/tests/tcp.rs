@@ -50,10 +50,12 @@ async fn certificates_are_verified() {
     let unknown = active_check(with_tls(addr, certificate_of("good.example")), PATIENCE);
     let nobody = Context { roots: super::super::tls::Roots::of(Vec::new()), ..Context::new() };
     assert_critical(&run(&unknown, &nobody).await, "tls: invalid peer certificate: UnknownIssuer");
+    assert_critical(&run(&unknown, &nobody).await, "SSL_CERT_FILE");
     assert_finding(&run(&unknown, &identity.trusted()).await, CheckStatus::Passing, &wanted);
 
     let other = active_check(with_tls(addr, certificate_of("other.example")), PATIENCE);
     assert_critical(&run(&other, &identity.trusted()).await, "not valid for name \"other.example\"");
+    assert_critical(&run(&other, &identity.trusted()).await, "tls_server_name");
     let address = active_check(with_tls(addr, CheckTls::default()), PATIENCE);
     assert_critical(&run(&address, &identity.trusted()).await, "tls: invalid peer certificate");
 }
