@@ -132,8 +132,8 @@ func Register(name string, port int) (stopped context.Context, deregister func()
 		var next standing
 		if _, err := api(ctx, "PUT", path, body, &next); err != nil {
 			return err
-		} else if next.Role == "dismissed" {
-			next = standing{} // somebody has deregistered the instance, and a claim without a receipt registers it again
+		} else if next.Role == "dismissed" && last.Role != next.Role {
+			log.Printf("shoal: %s was deregistered, and will not be registered again", id)
 		} else if next.Maintenance != "" && last.Maintenance != next.Maintenance {
 			log.Printf("shoal: %s is in maintenance until an operator turns it off: %q", id, next.Maintenance)
 		}
@@ -148,12 +148,7 @@ func Register(name string, port int) (stopped context.Context, deregister func()
 	stopped, finish := context.WithCancel(context.Background())
 	go func() {
 		defer finish()
-		repeat(running, time.Second, false, func() error {
-			if err := claim(running, "ready"); err != nil || last.Receipt != nil {
-				return err
-			}
-			return claim(running, "ready")
-		})
+		repeat(running, time.Second, false, func() error { return claim(running, "ready") })
 		stop()
 		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 		defer cancel()

@@ -26,7 +26,7 @@ interface ClaimStanding {
 
 /**
  * A registered instance. It sends heartbeats, which do not keep the process alive, and survives restarts of the agent. Several
- * processes can hold one instance, such as the workers of `node:cluster`. An instance that somebody deregisters is registered again.
+ * processes can hold one instance, such as the workers of `node:cluster`. An instance that somebody deregisters stays so.
  */
 export class Registration implements AsyncDisposable {
   readonly #agent: AgentTransport;
@@ -94,13 +94,9 @@ export class Registration implements AsyncDisposable {
     const advice = response.headers["x-shoal-warning"];
     if (advice && !before) this.#agent.warn(`${id}: ${advice}`);
     if (this.#closed) return;
-    // A process that shares the instance without being a holder deregisters it when it stops.
-    if (Receipt.Dismissed && Receipt.Dismissed !== "critical-too-long" && before) {
-      this.#standing = undefined;
-      return this.#sendClaim(options);
-    }
     if (Receipt.Dismissed && !before?.Receipt.Dismissed) {
-      this.#agent.warn(`${id} was deregistered because a check was critical for too long, and will not be registered again`);
+      const why = Receipt.Dismissed === "critical-too-long" ? " because a check was critical for too long" : "";
+      this.#agent.warn(`${id} was deregistered${why}, and will not be registered again`);
     }
     if (Maintenance && Maintenance !== before?.Maintenance) {
       this.#agent.warn(`${id} is in maintenance until an operator turns it off: ${JSON.stringify(Maintenance)}`);

@@ -73,38 +73,17 @@ test("heartbeats outlast the agent, and a drain outlasts the program", async (t)
   assert.deepEqual(await statuses(client), ["maintenance"]);
 });
 
-test("a plain registration at the same port does not take the holders with it", async (t) => {
-  const { host, client } = await startHost(t);
-  await put(host, 80, { ID: "web-80", Address: "", Check: { TTL: "1h", Status: "passing", DeregisterCriticalServiceAfter: "1h" } });
-  await using first = await client.register("web", 80);
-
-  for (let worker = 0; worker < 2; worker++) {
-    await client.deregisterService("web-80");
-    await eventually(async () => assert.deepEqual([first.id, await statuses(client)], ["web-80", ["passing"]]));
-  }
-});
-
-test("every worker registers again after a deregistration", async (t) => {
-  const { host, client } = await startHost(t);
-  const first = await client.register("web", 80);
-  await using _ = await client.register("web", 80);
-  await first.close();
+test("a deregistered instance stays out until a new holder registers it", async (t) => {
+  const { host, client, warnings } = await startHost(t);
+  await using _first = await client.register("web", 80);
+  await using _second = await client.register("web", 80);
 
   await shoal(host, "deregister", "web-80");
 
-  await eventually(async () => assert.deepEqual(await statuses(client), ["passing"]));
-});
-
-test("a plain registration on a drained host does not take the holders with it either", async (t) => {
-  const { host, client } = await startHost(t);
-  await put(host, 80, { ID: "web-80", Address: "", Check: { TTL: "1h", Status: "passing" } });
-  await shoal(host, "maintenance", "on");
-  await using _ = await client.register("web", 80);
-
-  await client.deregisterService("web-80");
-  await shoal(host, "maintenance", "off");
-
-  await eventually(async () => assert.deepEqual(await statuses(client), ["passing"]));
+  await eventually(() => assert.deepEqual(warnings, Array(2).fill("web-80 was deregistered, and will not be registered again")));
+  assert.deepEqual(await statuses(client), []);
+  await using _third = await client.register("web", 80);
+  assert.deepEqual(await statuses(client), ["passing"]);
 });
 
 test("a registration leaves another instance of its service alone", async (t) => {

@@ -224,19 +224,11 @@ def test_process_holds_an_instance_that_was_registered_for_it(sandbox, start):
     assert agent.instances("cart") == CART
 
 
-def test_plain_registration_on_a_drained_host_does_not_take_the_holder_with_it(sandbox, start):
+def test_deregistered_instance_stays_out(sandbox, start):
     agent = start_system_agent(sandbox)
-    check = {"TTL": "1h", "Status": "passing"}
-    agent.put("/v1/agent/service/register", {"ID": "cart-8080", "Name": "cart", "Port": 8080, "Check": check})
-    sandbox.run("shoal", "maintenance", "on")
-    start()
+    caller = start()
     sandbox.run("shoal", "deregister", "cart-8080")
-    sandbox.run("shoal", "maintenance", "off")
-    poll_equal("the instances", lambda: agent.instances("cart"), CART)
-
-
-def test_deregistered_instance_is_registered_again(sandbox, start):
-    agent = start_system_agent(sandbox)
-    start()
-    sandbox.run("shoal", "deregister", "cart-8080")
-    poll_equal("the instances", lambda: agent.instances("cart"), CART)
+    assert select.select([caller.process.stderr], [], [], PATIENCE_S)[0], "the caller does not warn"
+    assert "will not be registered again" in caller.process.stderr.readline()
+    assert agent.instances("cart") == []
+    assert caller.finish() == ""

@@ -228,17 +228,6 @@ def test_restarted_program_passes_at_once_and_exit_deregisters(cluster, start):
         assert {instance.status for instance in a.client.instances("cart")} <= {"critical"}
 
 
-def test_process_with_a_plain_registration_does_not_take_its_successor_with_it(cluster, start):
-    a = cluster.hosts[0]
-    run_on(a, "shoal", "register", "cart", "--id=cart-8080", "--port=8080", "--check-ttl=1h", "--status=passing")
-    start()
-
-    run_on(a, "shoal", "deregister", "cart-8080")
-
-    # Both share the ID, so the instance returns with the successor's next heartbeat.
-    poll_equal("the instances", lambda: a.client.resolve("cart"), [(a.ip, 8080)])
-
-
 def test_heartbeats_and_the_list_outlast_a_crash_of_the_agent(cluster, start):
     a, b, _ = cluster.hosts
     serve(cluster)
