@@ -4,6 +4,7 @@ import { addAbortListener } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Claim } from "./definition.ts";
 import { AccessDeniedError, InvalidArgumentError, messageOf, NoAgentError, ShoalError, UnknownServiceError } from "./errors.ts";
+import { GoodbyeConnection } from "./goodbye.ts";
 import { closeAtShutdown, noteClosed, type OpenRegistration } from "./shutdown.ts";
 import { type AgentRequest, type AgentTransport, asJson, parse } from "./transport.ts";
 
@@ -33,9 +34,11 @@ export class Registration implements AsyncDisposable {
   readonly #claim: Claim;
   readonly #release: AgentRequest = { method: "DELETE", path: `/v1/shoal/holders/${randomInt(1, 2 ** 48)}` };
   readonly #atShutdown: OpenRegistration;
+  readonly #goodbye = new GoodbyeConnection();
   #id: string;
   #standing: ClaimStanding | undefined;
   #isFailing = false;
+  #hasWrittenRelease = false;
   #closed: Promise<void> | undefined;
   #abortListener: Disposable | undefined;
 
@@ -47,8 +50,10 @@ export class Registration implements AsyncDisposable {
     this.#atShutdown = {
       id,
       close: () => this.close(),
-      lastRequest: () => agent.optionsFor(this.#release),
-      noteFailedRelease: (error) => agent.warn(`cannot deregister ${this.#id}, so it turns critical instead: ${messageOf(error)}`),
+      releaseNow: (isExiting) => {
+        if (this.#goodbye.send()) this.#hasWrittenRelease = true;
+        if (isExiting && !this.#hasWrittenRelease) this.#noteFailedRelease("there is no connection to the agent");
+      },
     };
     this.close = this.close.bind(this);
   }
@@ -60,10 +65,11 @@ export class Registration implements AsyncDisposable {
     // The agent can have the instance before its response arrives.
     closeAtShutdown(registration.#atShutdown);
     try {
-      await registration.#sendClaim({ signal }, endsOthers);
+      await Promise.all([registration.#goodbye.open(agent, registration.#release), registration.#sendClaim({ signal }, endsOthers)]);
     } catch (error) {
       const isRefused = error instanceof InvalidArgumentError || error instanceof AccessDeniedError;
       if (!isRefused && !(error instanceof NoAgentError)) void agent.send({ ...registration.#release, isBackground: true }).catch(() => {});
+      registration.#goodbye.close();
       noteClosed(registration.#atShutdown);
       // A signal has released the holder first, and the agent refuses its claim.
       if (!registration.#closed) throw error;
@@ -131,8 +137,9 @@ export class Registration implements AsyncDisposable {
   /** The agent ignores a heartbeat that arrives after either request. */
   async #drainAndRelease(): Promise<void> {
     this.#abortListener?.[Symbol.dispose]();
+    const isReleasedFirst = this.#hasWrittenRelease;
     try {
-      if (this.#standing) {
+      if (this.#standing && !isReleasedFirst) {
         // If this fails, so will the release, or else the release takes the instance out of lookups.
         await this.#sendClaim(CLOSE_LIMITS).then(
           () => sleep(DRAIN_MS),
@@ -140,11 +147,20 @@ export class Registration implements AsyncDisposable {
         );
       }
       await this.#agent.send({ ...this.#release, ...CLOSE_LIMITS });
+      // Only now is that release confirmed, and callers still need their time.
+      if (this.#standing && isReleasedFirst) await sleep(DRAIN_MS);
     } catch (error) {
-      this.#atShutdown.noteFailedRelease(error);
+      // A hung agent drops the request that we have given up, but executes this one when it continues.
+      this.#goodbye.send();
+      this.#noteFailedRelease(error);
     } finally {
+      this.#goodbye.close();
       noteClosed(this.#atShutdown);
     }
+  }
+
+  #noteFailedRelease(error: unknown): void {
+    this.#agent.warn(`cannot deregister ${this.#id}, so it turns critical instead: ${messageOf(error)}`);
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -2,8 +2,10 @@
 //
 // Connections are kept, because opening one costs Node more than the request does. While the agent restarts, a request is repeated
 // if that is safe.
-import { Agent as ConnectionPool, type IncomingHttpHeaders, type RequestOptions, request } from "node:http";
+import { Agent as ConnectionPool, type IncomingHttpHeaders, request } from "node:http";
+import { connect, type Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
+import { joinAddress } from "./address.ts";
 import {
   AccessDeniedError,
   AgentTimeoutError,
@@ -101,9 +103,13 @@ export class AgentTransport {
     this.warn = warn;
   }
 
-  /** Returns the options of `http.request`, as plain data. */
-  optionsFor({ method, path }: AgentRequest, address = this.#route.address()): RequestOptions {
-    return { ...connectionTo(address), method: method ?? "GET", path, headers: this.#headers };
+  /** Opens a connection outside the pools. `textOf` formats a request without a body for it. */
+  connect(): { socket: Socket; textOf(wanted: AgentRequest): string } {
+    const to = connectionTo(this.#route.address());
+    const headers = { host: "host" in to ? joinAddress(to.host, to.port) : "localhost", ...this.#headers };
+    const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`);
+    const socket = "host" in to ? connect({ ...to, noDelay: true }) : connect({ path: to.socketPath });
+    return { socket, textOf: ({ method = "GET", path }) => `${method} ${path} HTTP/1.1\r\n${lines.join("")}\r\n` };
   }
 
   /** Resolves with a response of status 200. The agent treats each of our requests the same when it comes twice. */
@@ -124,9 +130,10 @@ export class AgentTransport {
 
   #exchange(wanted: AgentRequest, timeout: number): Promise<AgentResponse> {
     const address = this.#route.address();
-    const { signal, isBackground, isBlocking } = wanted;
+    const { method, path, signal, isBackground, isBlocking } = wanted;
     return new Promise((resolve, reject) => {
-      const sent = request({ ...this.optionsFor(wanted, address), agent: isBlocking ? pools.blocking : pools.brief });
+      const agent = isBlocking ? pools.blocking : pools.brief;
+      const sent = request({ ...connectionTo(address), method, path, headers: this.#headers, agent });
       const finish = (): void => {
         clearTimeout(timer);
         signal?.removeEventListener("abort", abort);
@@ -159,7 +166,7 @@ export class AgentTransport {
           finish();
           const status = response.statusCode ?? 0;
           if (status === 200) return resolve({ headers: response.headers, body });
-          const message = body.trim() || `${sent.method} ${wanted.path}: status ${status}`;
+          const message = body.trim() || `${sent.method} ${path}: status ${status}`;
           if (message === SHUTTING_DOWN) return reject(new ShuttingDownError(message));
           reject(new (REFUSALS[status] ?? ShoalError)(message));
         });

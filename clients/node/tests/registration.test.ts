@@ -6,17 +6,19 @@ import { InvalidArgumentError, NoAgentError, UnknownServiceError } from "shoal-d
 import { eventually, put, seeded, shoal, startHost, watchProcess } from "./support.ts";
 
 const statuses = async (client) => (await client.instances("web")).map(({ status }) => status);
+/** A process does not wait for the response to its last request. Without that request, the instance would stay for an hour. */
+const released = (client) => eventually(async () => assert.deepEqual(await statuses(client), []));
 
 /** Runs a program that registers, and then runs `after`. */
-async function startProgram(t, host, { before = "", after = "", options = "{}" }) {
+async function startProgram(t, host, { before = "", after = "", options = "{}", address = host.socket, flags = [] }) {
   const script = `import { register } from ${JSON.stringify(import.meta.resolve("shoal-directory"))};
     const alive = setInterval(() => {}, 1000);
     ${before};
     const registration = await register("web", 80, ${options});
     ${after};
     console.log("ready");`;
-  const env = { ...process.env, SHOAL_SOCKET: host.socket };
-  const program = watchProcess(spawn(process.execPath, ["--input-type=module", "-e", script], { env }));
+  const env = { ...process.env, SHOAL_SOCKET: address };
+  const program = watchProcess(spawn(process.execPath, [...flags, "--input-type=module", "-e", script], { env }));
   t.after(() => program.child.kill("SIGKILL"));
   await eventually(() => assert.equal(program.output(), "ready\n"));
   return program;
@@ -192,10 +194,82 @@ describe("a signal deregisters, and the process ends as it would without the pac
 
         program.child.kill(signal);
 
-        assert.deepEqual([await program.ended, await statuses(client)], [status ?? signal, []], program.output());
+        assert.equal(await program.ended, status ?? signal, program.output());
+        await released(client);
       });
     }
   }
+});
+
+describe("an agent that is frozen while the process ends releases the instance afterwards", { concurrency: 2 }, () => {
+  for (const name of ["a handler that exits", "a handler that throws", "a handler that raises the signal again"]) {
+    for (const transport of ["Unix socket", "TCP"]) {
+      test(`${name}, over ${transport}`, async (t) => {
+        const { host, client } = await startHost(t);
+        const [handler, status] = ENDINGS[name];
+        const address = transport === "TCP" ? `tcp://${host.http}` : host.socket;
+        const program = await startProgram(t, host, { address, after: handler.replaceAll("SIGNAL", '"SIGTERM"') });
+        await host.hang();
+
+        program.child.kill();
+
+        assert.equal(await program.ended, status ?? "SIGTERM");
+        assert.doesNotMatch(program.output(), /shoal:/);
+        await host.resume();
+        await released(client);
+      });
+    }
+  }
+});
+
+test("a close that has given up on a hung agent takes effect when the agent continues", async (t) => {
+  const { host, client } = await startHost(t);
+  const registration = await client.register("web", 80);
+  await host.hang();
+  await registration.close();
+
+  await host.resume();
+
+  await released(client);
+});
+
+test("a handler's close waits for callers, although the instance is already released", async (t) => {
+  const { host, client } = await startHost(t);
+  const program = await startProgram(t, host, { after: "process.on('SIGTERM', () => registration.close().then(() => process.exit()))" });
+  const began = performance.now();
+
+  program.child.kill();
+
+  assert.deepEqual([await program.ended, program.output(), await statuses(client)], [0, "ready\n", []]);
+  assert.ok(performance.now() - began >= 990);
+});
+
+test("the release needs neither a child process nor a change to `process`", async (t) => {
+  const { host, client } = await startHost(t);
+  const before = "const kill = process._kill; process.on('SIGTERM', () => process.exit(process._kill === kill ? 0 : 1))";
+  const program = await startProgram(t, host, { before, flags: ["--permission", "--allow-fs-read=*", "--allow-net", "--no-warnings"] });
+
+  program.child.kill();
+
+  assert.deepEqual([await program.ended, program.output()], [0, "ready\n"]);
+  await released(client);
+});
+
+test("an exit releases the instance after an outage of the agent, and warns during one", async (t) => {
+  const { host, client } = await startHost(t);
+  const after = "process.on('SIGUSR2', () => setTimeout(() => process.exit(), 200))"; // a heartbeat can be the first to reconnect
+  const [early, late] = await Promise.all(["early", "late"].map((id) => startProgram(t, host, { after, options: `{ id: "${id}" }` })));
+  await host.killAgent();
+  early.child.kill("SIGUSR2");
+  await early.ended;
+  await eventually(() => assert.match(late.output(), /are failing/));
+  await host.startAgent();
+  await eventually(() => assert.match(late.output(), /have recovered/));
+
+  late.child.kill("SIGUSR2");
+
+  await eventually(async () => assert.deepEqual((await client.instances("web")).map(({ id }) => id), ["early"]));
+  assert.match(early.output(), /cannot deregister early/);
 });
 
 test("further signals do not keep the instance registered", async (t) => {
@@ -224,5 +298,6 @@ test("a hung agent delays no handler, and not the end for long", async (t) => {
 test("a program that runs out of work exits, and its instance goes", async (t) => {
   const { host, client } = await startHost(t);
   const program = await startProgram(t, host, { after: "clearInterval(alive)" });
-  assert.deepEqual([await program.ended, program.output(), await statuses(client)], [0, "ready\n", []]);
+  assert.deepEqual([await program.ended, program.output()], [0, "ready\n"]);
+  await released(client);
 });

@@ -225,7 +225,7 @@ def test_restarted_program_passes_at_once_and_exit_deregisters(cluster, start):
         assert a.client.resolve("cart")
         process.communicate(last_input, PATIENCE_S)
         # A holder that was killed may remain, as a crash.
-        assert {instance.status for instance in a.client.instances("cart")} <= {"critical"}
+        poll_equal("other statuses", lambda: {it.status for it in a.client.instances("cart")} - {"critical"}, set())
 
 
 def test_heartbeats_and_the_list_outlast_a_crash_of_the_agent(cluster, start):

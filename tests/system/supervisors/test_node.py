@@ -169,4 +169,4 @@ def test_bundle_needs_no_other_file(project, module_format, bundle):
         assert_orderly_stop(project, process)
     with project.running("node", bundle, "exits") as process:
         assert process.wait(PATIENCE_S) == 3
-    assert project.agent.get("/v1/agent/services") == {}
+    poll_equal("services", lambda: project.agent.get("/v1/agent/services"), {})

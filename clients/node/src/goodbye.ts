@@ -1,0 +1,54 @@
+// Releases a holder from a process that is about to end, and therefore cannot wait for I/O.
+//
+// Node writes to an open socket at once, but needs its event loop to connect, and to send a request of `node:http`. So a registration
+// keeps a connection open for its release. It cannot share the heartbeats' connection, because the agent ignores further requests
+// once it has failed to deliver a response.
+import type { Socket } from "node:net";
+import type { AgentRequest, AgentTransport } from "./transport.ts";
+
+/** A process that ends within this time after a restart of the agent may have no connection yet. */
+const RECONNECT_PAUSE_MS = 50;
+
+/** Call `open` with the first claim, and `close` once the holder is released. */
+export class GoodbyeConnection {
+  #socket: Socket | undefined;
+  #reconnection: NodeJS.Timeout | undefined;
+  #request = "";
+  #isClosed = false;
+
+  /** Resolves once the first attempt has succeeded or failed. Until `close`, it reconnects whenever the connection ends. */
+  open(agent: AgentTransport, release: AgentRequest): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const reconnect = (): void => {
+      resolve();
+      if (!this.#isClosed) this.#reconnection = setTimeout(() => this.open(agent, release), RECONNECT_PAUSE_MS).unref();
+    };
+    try {
+      const { socket, textOf } = agent.connect();
+      this.#socket = socket.on("error", () => {}).on("close", reconnect);
+      // The agent's HTTP server cancels a request if EOF follows it directly. An extra empty line is valid (RFC 9112, section 2.2).
+      this.#request = `${textOf(release)}\r\n`;
+      // Only the first attempt keeps the process alive, until its response.
+      if (this.#reconnection) socket.unref();
+      socket.once("data", () => socket.unref()).once("data", () => resolve());
+      // A stopping agent would wait for the first request of an unused connection.
+      socket.write(textOf({ path: "/v1/shoal/holders" }));
+    } catch {
+      reconnect();
+    }
+    return promise;
+  }
+
+  /** Writes the release, and returns whether the kernel has accepted it. */
+  send(): boolean {
+    if (!this.#socket?.writable || this.#socket.connecting) return false;
+    this.#socket.write(this.#request);
+    return !this.#socket.errored;
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    clearTimeout(this.#reconnection);
+    this.#socket?.destroy();
+  }
+}
