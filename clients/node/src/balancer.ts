@@ -1,5 +1,5 @@
 // A list of instances that follows a service, for programs that choose one for each request.
-import { EventEmitter } from "node:events";
+import { addAbortListener, EventEmitter } from "node:events";
 import { invalid, milliseconds } from "./arguments.ts";
 import { type Change, compare, type Instance } from "./catalog.ts";
 import type { Choices } from "./choices.ts";
@@ -52,8 +52,32 @@ class AvoidedAddresses {
   }
 }
 
-function expire(deadline: AbortController): void {
-  deadline.abort(new DOMException("The operation was aborted due to timeout", "TimeoutError"));
+/** The signal of one try, which follows a timeout and the caller's signal until the timeout or `release`. */
+class TryDeadline {
+  readonly #controller = new AbortController();
+  readonly #timer: NodeJS.Timeout;
+  readonly #link: Disposable | undefined;
+  readonly signal = this.#controller.signal;
+  hasExpired = false;
+
+  constructor(timeout: number, cancelled: AbortSignal | undefined) {
+    // `AbortSignal.timeout` would leave a timer and a finalizer for each call, which make every garbage collection slow.
+    this.#timer = setTimeout(() => this.#expire(), timeout).unref();
+    // Node keeps a result of `AbortSignal.any` while it has a listener, so the request must not get one. Listening to a shared
+    // signal directly would take time in proportion to its listeners.
+    this.#link = cancelled && addAbortListener(AbortSignal.any([cancelled]), () => this.#controller.abort(cancelled.reason));
+  }
+
+  #expire(): void {
+    this.hasExpired = true;
+    this.release();
+    this.#controller.abort(new DOMException("The operation was aborted due to timeout", "TimeoutError"));
+  }
+
+  release(): void {
+    clearTimeout(this.#timer);
+    this.#link?.[Symbol.dispose]();
+  }
 }
 
 /** The lists that have had a listener, which may be all that refers to them. */
@@ -183,20 +207,17 @@ export class Balancer extends EventEmitter<{ change: [change: Change] }> impleme
       // prove a recovery.
       const isTrial = this.#failed.renew(address, Math.max(AVOID_MS, timeout));
       const record: TryRecord = { address, hasConnected: false };
-      // `AbortSignal.timeout` would leave a timer and a finalizer for each call, which make every garbage collection slow.
-      const deadline = new AbortController();
-      const timer = setTimeout(expire, timeout, deadline).unref();
-      const timedOut = deadline.signal;
-      const signal = cancelled ? AbortSignal.any([timedOut, cancelled]) : timedOut;
+      const deadline = new TryDeadline(timeout, cancelled);
+      const { signal } = deadline;
       try {
         const result = await (idempotent ? request(address, signal) : recordConnections(record, () => request(address, signal)));
         if (isTrial) this.#failed.delete(address);
         // An object may have a body that is read after the call, and that must not hang either.
-        if (typeof result !== "object") clearTimeout(timer);
+        if (typeof result !== "object") deadline.release();
         return result;
       } catch (error) {
-        if (cancelled?.aborted && !timedOut.aborted) throw error;
-        const kind = classify(error, record, timedOut.aborted);
+        if (cancelled?.aborted && !deadline.hasExpired) throw error;
+        const kind = classify(error, record, deadline.hasExpired);
         if (kind === "unrelated") {
           if (isTrial) this.#failed.delete(address);
           throw error;

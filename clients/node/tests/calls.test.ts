@@ -5,8 +5,10 @@ import { createServer } from "node:http";
 import http2 from "node:http2";
 import { text } from "node:stream/consumers";
 import test from "node:test";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { NoAgentError, TryAnotherError } from "shoal-directory";
-import { put, seeded, startHost } from "./support.ts";
+import { eventually, put, seeded, startHost } from "./support.ts";
 
 const withCode = (code, more = {}) => Object.assign(new Error("failed"), { code, ...more });
 
@@ -109,6 +111,38 @@ test("the timeout also covers a body that is read after the call", async (t) => 
   const get = (address, signal) => fetch(`http://${address}/`, { signal: AbortSignal.any([signal, t.signal]) });
 
   await assert.rejects(async () => (await list.call(get, { timeout: 1000 })).text(), { name: "TimeoutError" });
+});
+
+test("a shared signal keeps no finished try, although the request has left a listener", async (t) => {
+  const { host, client } = await startHost(t);
+  await put(host, 1);
+  using list = await client.follow("web");
+  setFlagsFromString("--expose-gc");
+  const collectGarbage = runInNewContext("gc");
+  const signals = [];
+  const request = (_, signal) => {
+    signal.addEventListener("abort", () => {});
+    return signals.push(new WeakRef(signal));
+  };
+
+  for (let count = 0; count < 100; count++) await list.call(request, { timeout: 600_000, signal: t.signal });
+
+  await eventually(() => {
+    collectGarbage();
+    assert.ok(signals.filter((signal) => signal.deref()).length <= 1);
+  });
+});
+
+test("the caller's signal also covers a body that is read after the call", async (t) => {
+  const { host, client } = await startHost(t);
+  await put(host, await listen(t, createServer((_, response) => response.write("part"))));
+  using list = await client.follow("web");
+  const stop = new AbortController();
+  const response = await list.call((address, signal) => fetch(`http://${address}/`, { signal }), { timeout: 60_000, signal: stop.signal });
+
+  stop.abort();
+
+  await assert.rejects(response.text(), { name: "AbortError" });
 });
 
 test("a reset HTTP/2 stream is retried only if that is safe", async (t) => {
