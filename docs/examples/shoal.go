@@ -417,9 +417,10 @@ func isDialError(err error, address string) bool {
 // These SQLSTATEs mean a connection exception, or a Postgres server that is stopping or starting.
 var lostDatabase = regexp.MustCompile(`^(08|57P0[1-3])`)
 
-// The type and text of a broken HTTP/2 stream, or of gRPC's UNAVAILABLE. net/http does not export these types, and
-// this file does not import gRPC.
+// The type and text of a broken HTTP/2 stream, of gRPC's UNAVAILABLE, or of a lost MySQL connection. net/http does
+// not export these types, and this file imports neither library.
 var lostStream = regexp.MustCompile(`^(\S*http2\.?(Stream|GoAway|Connection)Error |\S+ http2: client connection lost$|` +
+	`\*errors\.errorString invalid connection$|\*mysql\.MySQLError Error \d+ \(08S01\)|` +
 	`\*status\.\w+ rpc error: code = (Unavailable |\w+ desc = stream terminated by RST_STREAM|Internal desc = unexpected EOF$))`)
 
 // isBroken reports whether err is from the transport. With HTTP, a bare EOF means only that the body was empty.

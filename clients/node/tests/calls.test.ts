@@ -33,9 +33,12 @@ test("each try follows the manual's rule", async (t) => {
       withCode(4, { details: "Deadline exceeded after 0.300s,remote_addr=127.0.0.1:1" }),
       withCode(1, { details: "Call cancelled" }),
       new AggregateError([withCode("ETIMEDOUT")]),
+      withCode("CONNECTION_CLOSED"),
+      withCode("ER_SOCKET_UNEXPECTED_CLOSE", { sqlState: "08S01" }),
+      withCode(undefined, { name: "MongoNetworkError" }),
       withCode("ECONNREFUSED", { syscall: "connect", message: "at 10.0.0.1:80" }),
     ],
-    unrelated: () => [null, "text", cyclic, withCode(14), withCode(4, { details: "the database is slow" }), new NoAgentError("", { cause: withCode("EPIPE") })],
+    unrelated: () => [null, "text", cyclic, withCode(14), withCode("ER_SELF_SIGNED", { sqlState: "08000" }), withCode(4, { details: "the database is slow" }), new NoAgentError("", { cause: withCode("EPIPE") })],
   };
   for (let seed = 0; seed < 100; seed++) {
     const draw = seeded(seed);

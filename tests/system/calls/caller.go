@@ -5,6 +5,7 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
+	"database/sql"
 	"fmt"
 	"io"
 	"log"
@@ -46,6 +47,19 @@ func exchange(connection net.Conn) error {
 // charge makes a gRPC call. test_table.py adds the file that sets it, because this one may import only the standard library.
 var charge func(ctx context.Context, address string) error
 
+// insert uses the MySQL driver, which another file of test_table.py imports.
+func insert(ctx context.Context, address string) error {
+	database, err := sql.Open("mysql", "app@tcp("+address+")/")
+	if err != nil {
+		return err
+	}
+	defer database.Close()
+	if _, err := database.ExecContext(ctx, "insert into orders values ()"); err != nil {
+		return fmt.Errorf("cannot order: %w", err)
+	}
+	return nil
+}
+
 var http2 = &http.Transport{ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
 
 func request(ctx context.Context, address string) error {
@@ -55,6 +69,8 @@ func request(ctx context.Context, address string) error {
 		return redial(ctx, address)
 	} else if os.Args[1] == "grpc" {
 		return charge(ctx, address)
+	} else if os.Args[1] == "mysql" {
+		return insert(ctx, address)
 	}
 	client, scheme := http.Client{Timeout: 2 * time.Second}, "http"
 	if os.Args[1] == "http-without-context" {

@@ -54,6 +54,20 @@ const requests = {
     await client.on("error", () => {}).connect();
     await client.query("insert into orders default values").finally(() => client.end());
   },
+  postgres: async (address) => {
+    const sql = library({ ...split(address), user: "app", connect_timeout: 0.5, fetch_types: false });
+    await sql`insert into orders default values`.simple().finally(() => sql.end({ timeout: 0 }));
+  },
+  mariadb: async (address) => {
+    const connection = await library.createConnection({ ...split(address), user: "app", connectTimeout: 500 });
+    connection.on("error", () => {});
+    await connection.query("insert into orders values ()").finally(() => connection.destroy());
+  },
+  mongodb: async (address) => {
+    const client = new library.MongoClient(`mongodb://${address}`, { connectTimeoutMS: 300, serverSelectionTimeoutMS: 600 });
+    const orders = client.db().collection("orders");
+    await orders.insertOne({}).finally(() => client.close());
+  },
 };
 
 for await (const line of createInterface(process.stdin)) {

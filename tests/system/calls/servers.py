@@ -25,6 +25,23 @@ def postgres(kind: bytes, body: bytes = b"") -> bytes:
     return kind + struct.pack("!I", len(body) + 4) + body
 
 
+def mysql(sequence: int, body: bytes) -> bytes:
+    """One packet of MySQL's protocol."""
+    return struct.pack("<I", len(body) | sequence << 24) + body
+
+
+def mongodb(request: bytes) -> bytes:
+    """A reply that serves for the handshake and for an insertion alike."""
+    numbers = {"ok": 1, "n": 1, "ismaster": 1, "minWireVersion": 0, "maxWireVersion": 25}
+    fields = b"".join(b"\x10%s\0%s" % (name.encode(), struct.pack("<i", value)) for name, value in numbers.items())
+    number, _, operation = struct.unpack_from("<iii", request, 4)
+    # OP_MSG gets the same, and the first handshake's OP_QUERY gets OP_REPLY.
+    operation, head = (2013, bytes(5)) if operation == 2013 else (1, bytes(16) + struct.pack("<i", 1))
+    body = head + struct.pack("<i", len(fields) + 5) + fields + b"\0"
+    return struct.pack("<iiii", len(body) + 16, 0, number, operation) + body
+
+
+MYSQL_OK = b"\0\0\0\2\0\0\0"
 READY = postgres(b"Z", b"I")
 # What a server sends after it has executed a request. It then closes the connection.
 RESPONSES = {
@@ -42,6 +59,7 @@ RESPONSES = {
     "redirects to an unknown name": redirect("http://nowhere.invalid/"),
     "redirects to itself and exits": redirect("/receipt"),
     "shuts Postgres down": postgres(b"E", b"SFATAL\0VFATAL\0C57P01\0Mterminating connection\0\0"),
+    "shuts MySQL down": mysql(1, b"\xff\x1d\x04#08S01Server shutdown in progress"),
 }
 UNSENT = ["refuses", "refuses by name", "is silent"]
 
@@ -54,8 +72,13 @@ class CountingServer:
         self._tls = tls if protocol == "http2" else None
         self._serve = self._serve_streams if protocol in ("http2", "grpc") else self._serve_one_request
         self._behaviour = behaviour
-        self._read_request = {"postgres": self._read_postgres, "redis": self._read_redis}.get(protocol, self._read_http)
-        self._success = {"postgres": postgres(b"C", b"INSERT 0 1\0") + READY, "redis": b":1\r\n"}.get(protocol, OK)
+        self._read_request = getattr(self, f"_read_{protocol}", self._read_http)
+        successes = {
+            "postgres": postgres(b"C", b"INSERT 0 1\0") + READY,
+            "redis": b":1\r\n",
+            "mysql": mysql(1, MYSQL_OK),
+        }
+        self._success = successes.get(protocol, OK)
         self._listener = cleanup.enter_context(socket.socket())
         self._listener.bind(("127.0.0.1", 0))
         self.host = {"is silent": SILENT_HOST, "refuses by name": "LocalHost"}.get(behaviour, "127.0.0.1")
@@ -127,3 +150,19 @@ class CountingServer:
         settings = b"server_version\x0015.0\0", b"client_encoding\0UTF8\0", b"DateStyle\0ISO, MDY\0"
         connection.sendall(postgres(b"R", bytes(4)) + b"".join(postgres(b"S", pair) for pair in settings) + READY)
         return connection.recv(9999).startswith(b"Q")
+
+    @staticmethod
+    def _read_mysql(connection: socket.socket) -> object:
+        # The capabilities are LONG_PASSWORD, PROTOCOL_41, SECURE_CONNECTION and PLUGIN_AUTH.
+        greeting = struct.pack("<I8sxHBHHB10x12sx", 1, b"a" * 8, 0x8201, 45, 2, 8, 21, b"a" * 12)
+        connection.sendall(mysql(0, b"\n8.4.0\0" + greeting + b"mysql_native_password\0"))
+        while (packet := connection.recv(9999)) and b"orders" not in packet:
+            connection.sendall(mysql(packet[3] + 1, MYSQL_OK))
+        return packet
+
+    def _read_mongodb(self, connection: socket.socket) -> object:
+        while (request := connection.recv(9999)) and b"orders" not in request:
+            connection.sendall(mongodb(request))
+        if request:
+            self._success = mongodb(request)
+        return request

@@ -22,15 +22,20 @@ from .servers import RESPONSES, SILENT_HOST, UNSENT, CountingServer
 pytestmark = pytest.mark.release
 
 HERE = Path(__file__).parent
-NODE_PACKAGES = ["@grpc/grpc-js@1.14.7", "axios@1.23.0", "got@16.4.0", "node-fetch@3.3.2", "pg@8.23.1", "undici@8.14.1"]
+NODE_PACKAGES = [
+    *("@grpc/grpc-js@1.14.7", "axios@1.23.0", "got@16.4.0", "node-fetch@3.3.2", "undici@8.14.1"),
+    *("mariadb@3.5.6", "mongodb@8.0.0", "pg@8.23.1", "postgres@4.4.0"),
+]
 BROKEN = ["closes", "resets", "exits"]
 FAILURES = {
-    "http": [*UNSENT, *(kind for kind in RESPONSES if "Postgres" not in kind)],
+    "http": [*UNSENT, *(kind for kind in RESPONSES if not kind.startswith("shuts"))],
     "http2": [*UNSENT, *BROKEN, "hangs", *STREAM_FAILURES],
     "grpc": [*UNSENT, *BROKEN, "hangs", *STREAM_FAILURES, "returns UNAVAILABLE", *APPLICATION_ERRORS],
     "tcp": [*UNSENT, *BROKEN, "hangs"],
     "redis": [*UNSENT, *BROKEN, "hangs"],
     "postgres": [*UNSENT, *BROKEN, "shuts Postgres down"],
+    "mysql": [*UNSENT, *BROKEN, "shuts MySQL down"],
+    "mongodb": [*UNSENT, *BROKEN],
 }
 REFUSALS = ("refuses", "refuses by name")
 GO_GRPC = """package main
@@ -57,6 +62,7 @@ func init() {
 	}
 }
 """
+GO_MYSQL = 'package main\n\nimport _ "github.com/go-sql-driver/mysql"\n'
 
 
 @dataclass(frozen=True)
@@ -96,10 +102,15 @@ LIBRARIES = [
     Library("node", "@grpc/grpc-js", "grpc", proves=()),
     Library("node", "net", "tcp", proves=REFUSALS),
     Library("node", "pg", "postgres", proves=REFUSALS),
+    Library("node", "postgres", "postgres", proves=REFUSALS),
+    Library("node", "mariadb", "mysql", proves=REFUSALS),
+    Library("node", "mongodb", "mongodb", proves=REFUSALS),
     Library("go", "http"),
     Library("go", "http-without-context", proves=(), exempt=("cuts the status line",)),
     Library("go", "http2", "http2"),
     Library("go", "grpc", "grpc", proves=()),
+    # Debian 12's driver does not report the SQLSTATE of a server's error.
+    Library("go", "mysql", "mysql", exempt=("shuts MySQL down",)),
     Library("go", "net", "tcp"),
     Library("go", "net-redialling", "tcp", proves=(), repeats=True),
     Library("rust", "reqwest", proves=REFUSALS),
@@ -153,13 +164,14 @@ def node(module_sandbox):
 
 @pytest.fixture(scope="module")
 def go(module_sandbox):
-    programs.debian("go:golang-go", "golang-google-grpc-dev")
+    programs.debian("go:golang-go", "golang-google-grpc-dev", "golang-github-go-sql-driver-mysql-dev")
     gopath = module_sandbox.home / "go"
     work = gopath / "src/example.com/cart"
     (work / "shoal").mkdir(parents=True)
     shutil.copy(ROOT / "docs/examples/shoal.go", work / "shoal")
     shutil.copy(HERE / "caller.go", work)
     (work / "grpc.go").write_text(GO_GRPC)
+    (work / "mysql.go").write_text(GO_MYSQL)
     settings = {"GO111MODULE": "off", "CGO_ENABLED": "0", "GOPATH": f"{gopath}:/usr/share/gocode"}
     module_sandbox.run("go", "build", "-o", work / "cart", "example.com/cart", env=settings, timeout_s=600)
     return [work / "cart"]
