@@ -150,7 +150,7 @@ export class Registration implements AsyncDisposable {
       // Only now is that release confirmed, and callers still need their time.
       if (this.#standing && isReleasedFirst) await sleep(DRAIN_MS);
     } catch (error) {
-      // A hung agent drops the request that we have given up, but executes this one when it continues.
+      // A hung agent may drop the request that we have given up, but executes this one when it continues.
       this.#goodbye.send();
       this.#noteFailedRelease(error);
     } finally {
