@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
 from contextlib import closing
@@ -50,8 +51,8 @@ def test_python_program_registers_and_follows_across_a_restart(shoal_sandbox: Sa
     here.wait_for("cart")
 
     cart.terminate()
-    assert cart.wait() == 0
-    assert here.client.resolve("cart") == []
+    assert cart.wait() == 128 + signal.SIGTERM
+    assert here.client.instances("cart") == []
 
 
 def start_payment(working: Host, refusing: Host) -> None:

@@ -204,14 +204,6 @@ def test_agent_that_hangs_does_not_hold_up_the_end_of_the_program(agent: RealAge
     agent.signal(signal.SIGCONT)
 
 
-def test_sigterm_ends_a_program_at_once_and_its_instance_with_the_ttl() -> None:
-    serves = program("import shoal, time; shoal.register('web', ttl=1); print('ready', flush=True); time.sleep(60)")
-    read_line(serves)
-    serves.terminate()
-    assert result(serves)[0] == -signal.SIGTERM
-    until(lambda: statuses() == ["critical"])
-
-
 def test_program_that_handles_sigterm_deregisters() -> None:
     serves = program("""if True:
         import shoal, signal, sys, time

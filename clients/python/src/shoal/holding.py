@@ -24,6 +24,10 @@ class NoClaimsError(Error):
     """The server at the agent's address does not know claims."""
 
 
+def _new_holder_path() -> str:
+    return f"/v1/shoal/holders/{secrets.randbits(63) + 1}"
+
+
 class Claim:
     """Holds an instance by repeating a claim. The agent decides whether it counts, and says why not."""
 
@@ -32,7 +36,7 @@ class Claim:
         self._terms = terms
         self._agent, self._definition = agent, definition
         self.id = str(definition["ID"])
-        self._path = f"/v1/shoal/holders/{secrets.randbits(63) + 1}"
+        self._path = _new_holder_path()
         self._receipt: object = None
         self._dismissed: str | None = None
         self._maintenance: str | None = None
@@ -66,6 +70,13 @@ class Claim:
                 if str(error) != _SHUTTING_DOWN or not tries_left:
                     raise
             time.sleep(_SHUTDOWN_PAUSE)
+
+    def reopen(self) -> None:
+        """Allow heartbeats after `release`. The agent refuses a released holder's number, so this takes a new one.
+
+        The receipt stays, so that a dismissed holder remains dismissed, and a newer holder keeps the instance.
+        """
+        self._path = _new_holder_path()
 
     @contextmanager
     def _open(self, method: str, body: str | None = None) -> Iterator[HTTPResponse]:

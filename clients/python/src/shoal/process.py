@@ -27,6 +27,12 @@ def has_green_threads() -> bool:
     return _unpatched("start_new_thread") is not None
 
 
+def has_eventlet_threads() -> bool:
+    """Return whether new threads are eventlet's greenlets, which `start_native_thread` does not bypass."""
+    patcher = sys.modules.get("eventlet.patcher")
+    return bool(patcher and patcher.is_monkey_patched("thread"))
+
+
 def start_native_thread(run: Callable[[], None], name: str) -> None:
     """Start a daemon thread of the operating system, even under gevent.
 
