@@ -114,9 +114,9 @@ def test_consul_with_a_leader_only_check_returns_both_primaries(sandbox, shoal):
     assert any(incident.strays(saw_successor=True) for incident in incidents)
 
 
-def substitute_patroni_4(host):
+def substitute_patroni_5(host):
     """Diverts the programs of Debian's package, so that the page's commands run the version from PyPI."""
-    (packages,) = programs.venv(Path(__file__).with_name("patroni-4.txt")).glob("lib/*/site-packages")
+    (packages,) = programs.venv(Path(__file__).with_name("patroni-5.txt")).glob("lib/*/site-packages")
     shutil.copytree(packages, host.root / "opt/patroni")
     for name, module, function in (("patroni", "__main__", "main"), ("patronictl", "ctl", "ctl")):
         launcher = (
@@ -126,13 +126,13 @@ def substitute_patroni_4(host):
         host.output(f"dpkg-divert --no-rename /usr/bin/{name}; install /dev/stdin /usr/bin/{name}", launcher)
 
 
-@pytest.mark.parametrize("major", [3, 4])
+@pytest.mark.parametrize("major", [3, 5])
 def test_promotion_by_patroni(sandbox, shoal, major):
     hosts = start_cluster(sandbox, shoal).hosts
     *servers, app = hosts
-    if major == 4:
+    if major == 5:
         for host in servers:
-            substitute_patroni_4(host)
+            substitute_patroni_5(host)
     *setup, switchover = Block.all_of(GUIDE.section("Promotion by Patroni"))
     follow(setup, {"all": hosts, "db": servers, "app-1": [app]})
     for host in servers:
