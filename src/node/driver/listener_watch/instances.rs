@@ -7,7 +7,7 @@
 //! another program. Such a listener counts only once it has lasted. It cannot be ignored for good, because some servers open their
 //! administrative port first. Nor may passing checks overrule the watch, because a TTL check outlasts its server.
 //!
-//! If that listener goes before it counts, the checks run at once. So the wait costs nothing if a check connects to the server.
+//! If that listener goes or returns before it counts, the checks run at once. So the wait costs nothing if a check connects to the server.
 //! Heartbeats and scripts can pass while the server is still starting, and after it has died, so they suggest forwarding only once
 //! no start could take that long.
 
@@ -46,10 +46,19 @@ enum ListenerState {
         passed_for: Duration,
         /// The last reading without a listener.
         free_at: Instant,
-        has_listener: bool,
+        late: LateListener,
     },
     Listening,
     Missing(MissingListener),
+}
+
+/// The listener of a port that may be forwarded, before it counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LateListener {
+    Absent,
+    Present,
+    /// The checks have not been run for that yet.
+    GoneSince(Instant),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,20 +101,21 @@ impl WatchedInstance {
             ListenerState::Unseen if is_free && self.is_passing => ListenerState::MaybeForwarded {
                 passed_for: Duration::ZERO,
                 free_at: now,
-                has_listener: false,
+                late: LateListener::Absent,
             },
             ListenerState::Unseen if is_free => return,
-            ListenerState::MaybeForwarded { mut passed_for, free_at, .. } if is_free => {
+            ListenerState::MaybeForwarded { mut passed_for, free_at, late } if is_free => {
                 if self.is_passing {
                     passed_for += now.since(free_at).min(READ_EVERY);
                 }
-                ListenerState::MaybeForwarded { passed_for, free_at: now, has_listener: false }
+                let late = if late == LateListener::Present { LateListener::GoneSince(now) } else { late };
+                ListenerState::MaybeForwarded { passed_for, free_at: now, late }
             }
             ListenerState::MaybeForwarded { passed_for, free_at, .. }
                 if (self.has_network_check || passed_for >= START_UP_MAX)
                     && now.since(free_at) < passed_for.max(LATE_LISTENER_MIN) =>
             {
-                ListenerState::MaybeForwarded { passed_for, free_at, has_listener: true }
+                ListenerState::MaybeForwarded { passed_for, free_at, late: LateListener::Present }
             }
             _ if is_served => ListenerState::Listening,
             ListenerState::Missing(missing) if missing.elsewhere == elsewhere => return,
@@ -207,8 +217,11 @@ impl WatchedInstances {
         now: Instant,
     ) {
         for instance in self.instances.values_mut().filter(|instance| instance.is_passing) {
-            instance.state =
-                ListenerState::MaybeForwarded { passed_for: START_UP_MAX, free_at: now, has_listener: false };
+            instance.state = ListenerState::MaybeForwarded {
+                passed_for: START_UP_MAX,
+                free_at: now,
+                late: LateListener::Absent,
+            };
         }
         for (id, port, was_withdrawn) in saved.0 {
             let instance = self.instances.get_mut(id.as_str());
@@ -272,11 +285,12 @@ impl WatchedInstances {
         for instance in self.instances.values_mut() {
             let (before, port) = (instance.is_withdrawn(), instance.address.port);
             let from = &listeners[listeners.partition_point(|socket| socket.address.port() < port)..];
-            let had_late_listener =
-                matches!(instance.state, ListenerState::MaybeForwarded { has_listener: true, .. });
+            let had_none =
+                matches!(instance.state, ListenerState::MaybeForwarded { late: LateListener::Absent, .. });
             instance.observe(&from[..from.partition_point(|socket| socket.address.port() == port)], now);
-            if had_late_listener
-                && matches!(instance.state, ListenerState::MaybeForwarded { has_listener: false, .. })
+            // The server may be back.
+            if had_none
+                && matches!(instance.state, ListenerState::MaybeForwarded { late: LateListener::Present, .. })
             {
                 self.verdicts.push(ListenerVerdict::Recheck(instance.service.id.clone()));
             }
@@ -294,31 +308,47 @@ impl WatchedInstances {
         if repeats {
             self.confirm_at = now + CONFIRM_EVERY;
         }
-        let (mut tests, mut best_priorities) = (Vec::new(), BTreeMap::new());
+        let (mut tests, mut rechecks, mut best_priorities) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let mut has_grace = |service: &Arc<ServiceRecord>, gone_at: Instant| {
+            now.since(gone_at) < LAST_PRIMARY_GRACE && {
+                let best = best_priorities
+                    .entry(service.name.clone())
+                    .or_insert_with_key(|name| self.best_other_priority(name.as_str(), view));
+                best.is_none_or(|best| best > PackedService::new(service).priority())
+            }
+        };
         for (id, instance) in &self.instances {
+            if let ListenerState::MaybeForwarded { late: LateListener::GoneSince(at), .. } = instance.state
+                && !has_grace(&instance.service, at)
+            {
+                rechecks.push(id.clone());
+            }
             let ListenerState::Missing(missing) = instance.state else { continue };
             let is_due = match missing.confirmation {
                 RefusalTestState::Due => true,
                 RefusalTestState::Running => false,
                 RefusalTestState::Done => repeats,
             };
-            if !is_due {
-                continue;
-            }
-            if missing.has_listened && !missing.is_withdrawn && now.since(missing.since) < LAST_PRIMARY_GRACE
+            if !is_due
+                || (missing.has_listened
+                    && !missing.is_withdrawn
+                    && has_grace(&instance.service, missing.since))
             {
-                let name = instance.service.name.as_str();
-                let best =
-                    best_priorities.entry(name).or_insert_with(|| self.best_other_priority(name, view));
-                if best.is_none_or(|best| best > PackedService::new(&instance.service).priority()) {
-                    continue;
-                }
+                continue;
             }
             tests.push(RefusalTest {
                 id: id.clone(),
                 address: instance.address.clone(),
                 elsewhere: missing.elsewhere,
             });
+        }
+        for id in rechecks {
+            if let Some(ListenerState::MaybeForwarded { late, .. }) =
+                self.instances.get_mut(&id).map(|known| &mut known.state)
+            {
+                *late = LateListener::Absent;
+            }
+            self.verdicts.push(ListenerVerdict::Recheck(id));
         }
         for test in &tests {
             if let Some(ListenerState::Missing(missing)) =
@@ -333,7 +363,13 @@ impl WatchedInstances {
     /// The priority of what lookups would return without this host's instances that miss their listener.
     fn best_other_priority(&self, service: &str, view: &View) -> Option<u16> {
         let is_missing = |id: &str| {
-            self.instances.get(id).is_some_and(|instance| matches!(instance.state, ListenerState::Missing(_)))
+            self.instances.get(id).is_some_and(|instance| {
+                matches!(
+                    instance.state,
+                    ListenerState::Missing(_)
+                        | ListenerState::MaybeForwarded { late: LateListener::GoneSince(_), .. }
+                )
+            })
         };
         let usable = view.instances_of(service).filter(|(node, other)| {
             let verdict = view.verdict(node, other);

@@ -48,7 +48,7 @@ pub(super) enum ListenerVerdict {
         /// The output of the instance's check, if it is withdrawn.
         fault: Option<String>,
     },
-    /// A listener has gone that may have been another program's, so the instance's checks decide.
+    /// A listener has come or gone that may be another program's, so the instance's checks decide.
     Recheck(InstanceId),
 }
 

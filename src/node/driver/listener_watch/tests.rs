@@ -140,11 +140,17 @@ fn end_of_a_late_listener_either_withdraws_the_instance_or_runs_its_checks() {
         let mut host = WatchedHost::new([HTTP, SCRIPT][rng.random_range(0..2)], CheckStatus::Passing);
         host.pass(rng.random_range(0..100), None);
         host.pass(rng.random_range(1..100), ANY);
-        assert_eq!(host.rechecks, 0, "seed {seed}");
+        host.rechecks = 0;
 
+        // The only instance of a service has time for a restart.
+        assert!(!host.pass(rng.random_range(0..WITHDRAWN_AFTER_S), None), "seed {seed}");
+        host.pass(1, ANY);
+        assert_eq!(host.rechecks, 0, "seed {seed}");
         let is_withdrawn = host.pass(WITHDRAWN_AFTER_S, None);
 
         assert_eq!(host.rechecks, usize::from(!is_withdrawn), "seed {seed}");
+        host.pass(1, ANY);
+        assert_eq!(host.rechecks, 2 * usize::from(!is_withdrawn), "seed {seed}");
     }
 }
 
