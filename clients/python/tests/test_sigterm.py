@@ -314,3 +314,29 @@ def test_lifespan_under_uvicorn_deregisters(tmp_path: Path, workers: int, code: 
             server.terminate()
     assert server.returncode == code
     assert statuses() == []
+
+
+def test_program_that_sets_its_handler_only_in_place_of_the_default_still_does(serve: Serve) -> None:
+    running = serve("""
+        shoal.register("web")
+        if signal.getsignal(SIGTERM) == SIG_DFL:
+            signal.signal(SIGTERM, lambda *_: sys.exit(7))
+    """)
+
+    running.terminate()
+
+    assert running.wait(PATIENCE) == 7
+
+
+def test_c_code_is_not_interrupted_if_the_program_has_asked_for_that(serve: Serve) -> None:
+    running = serve("""
+        signal.signal(SIGTERM, lambda *_: None)
+        signal.siginterrupt(SIGTERM, False)
+        shoal.register("web")
+        reader, writer = os.pipe()
+        threading.Timer(0.2, signal.pthread_kill, [threading.get_ident(), SIGTERM]).start()
+        threading.Timer(0.5, os.write, [writer, b"x"]).start()
+        assert ctypes.CDLL(None).read(reader, ctypes.create_string_buffer(1), 1) == 1
+    """)
+
+    assert running.poll() is None

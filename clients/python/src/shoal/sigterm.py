@@ -10,6 +10,7 @@ threads, and waits for them until a deadline.
 
 from __future__ import annotations
 
+import ctypes
 import os
 import signal
 import threading
@@ -21,6 +22,8 @@ from typing import Callable
 # Begins a release, and returns a function that waits for it.
 Withdrawal = Callable[[], Callable[[], object]]
 
+_SIGACTION_BYTES_MAX = 256
+
 _withdrawals: set[Withdrawal] = set()
 _forking = threading.local()
 
@@ -30,6 +33,13 @@ class _SigtermHandler:
 
     def __init__(self, previous: Callable[[int, FrameType | None], object] | None) -> None:
         self.previous = previous
+
+    def __eq__(self, other: object) -> bool:
+        """Equal the default that it stands for, because some programs set their handler only in place of that."""
+        return other is self or (self.previous is None and other is signal.SIG_DFL)
+
+    def __hash__(self) -> int:
+        return hash(signal.SIG_DFL)
 
     def __call__(self, number: int, frame: FrameType | None) -> None:
         waits = [withdraw() for withdraw in _withdrawals.copy()]
@@ -55,7 +65,15 @@ def add_withdrawal(withdraw: Withdrawal) -> None:
         if current is signal.SIG_DFL and not _is_handled_natively():
             signal.signal(signal.SIGTERM, _SigtermHandler(None))
         elif callable(current) and not isinstance(current, _SigtermHandler):
-            signal.signal(signal.SIGTERM, _SigtermHandler(current))
+            _swap_handler(_SigtermHandler(current))
+
+
+def _swap_handler(handler: _SigtermHandler) -> None:
+    """Replace a Python handler, and keep the kernel's settings. `signal.signal` alone undoes `siginterrupt`."""
+    sigaction, settings = ctypes.CDLL(None).sigaction, ctypes.create_string_buffer(_SIGACTION_BYTES_MAX)
+    sigaction(signal.SIGTERM, None, settings)
+    signal.signal(signal.SIGTERM, handler)
+    sigaction(signal.SIGTERM, settings, None)
 
 
 def remove_withdrawal(withdraw: Withdrawal) -> None:
