@@ -350,6 +350,9 @@ impl View {
             ServiceHealth::Unavailable if self.awaits_writer(service) => {
                 "this agent cannot tell the writer without its cluster's catalog".to_owned()
             }
+            ServiceHealth::Unavailable if self.has_writer(service) => {
+                format!("the writer serves only its own host: {counts}")
+            }
             ServiceHealth::Unavailable if has_single_writer => {
                 format!("there is no writer: {counts}{}", self.host_causes(service))
             }

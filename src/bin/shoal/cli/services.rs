@@ -309,12 +309,14 @@ pub(super) async fn explain_no_match(
     query: &Query,
 ) -> Result<CliFailure, CliFailure> {
     let all = client.health(name, &Query::default()).await?;
+    let healths = HealthTable::fetch(client, Some(name)).await?;
+    let explains =
+        |health| health == ServiceHealth::Vanished || (query.passing && health == ServiceHealth::Conflict);
+    if let Some(report) = healths.get(name).filter(|report| explains(report.health)) {
+        return Ok(CliFailure::no(service_health::sentence(report)));
+    }
     if all.is_empty() {
-        let healths = HealthTable::fetch(client, Some(name)).await?;
-        return Ok(CliFailure::no(match healths.get(name) {
-            Some(report) if report.health == ServiceHealth::Vanished => service_health::sentence(report),
-            _ => service_name::unknown(client, name).await?,
-        }));
+        return Ok(CliFailure::no(service_name::unknown(client, name).await?));
     }
     let mut filters = Vec::new();
     if query.passing {

@@ -558,8 +558,7 @@ pub(crate) struct ServiceEntry<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     verdict: Option<Usability>,
     /// Only with `ranked`: [what is wrong](reference/service-health.md#verdicts) with the instance, such as `hung` or
-    /// `maintenance`; absent if nothing is. It is `host_failed` for a host that is gone, and `critical` for any
-    /// instance that its own check excludes. Later versions may add causes.
+    /// `maintenance`; absent if nothing is. Later versions may add causes.
     #[serde(skip_serializing_if = "Option::is_none")]
     cause: Option<InstanceCause>,
     /// Only with `ranked`: true if the service has a [single writer](reference/preference.md#a-single-writer), and
