@@ -3,7 +3,7 @@
 // Connections are kept, because opening one costs Node more than the request does. While the agent restarts, a request is repeated
 // if that is safe.
 import { Agent as ConnectionPool, type IncomingHttpHeaders, request } from "node:http";
-import { connect, type Socket } from "node:net";
+import { connect, type NetConnectOpts, type Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { joinAddress } from "./address.ts";
 import {
@@ -44,6 +44,13 @@ export interface AgentRequest {
   /** The request does not keep the process alive. */
   isBackground?: boolean;
   isBlocking?: boolean;
+}
+
+export interface AgentConnection {
+  socket: Socket;
+  to: NetConnectOpts;
+  /** Formats a request without a body. */
+  textOf(wanted: AgentRequest): string;
 }
 
 export interface AgentResponse {
@@ -103,13 +110,13 @@ export class AgentTransport {
     this.warn = warn;
   }
 
-  /** Opens a connection outside the pools. `textOf` formats a request without a body for it. */
-  connect(): { socket: Socket; textOf(wanted: AgentRequest): string } {
-    const to = connectionTo(this.#route.address());
-    const headers = { host: "host" in to ? joinAddress(to.host, to.port) : "localhost", ...this.#headers };
+  /** Opens a connection outside the pools. */
+  connect(): AgentConnection {
+    const agent = connectionTo(this.#route.address());
+    const headers = { host: "host" in agent ? joinAddress(agent.host, agent.port) : "localhost", ...this.#headers };
     const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`);
-    const socket = "host" in to ? connect({ ...to, noDelay: true }) : connect({ path: to.socketPath });
-    return { socket, textOf: ({ method = "GET", path }) => `${method} ${path} HTTP/1.1\r\n${lines.join("")}\r\n` };
+    const to = "host" in agent ? { ...agent, noDelay: true } : { path: agent.socketPath };
+    return { socket: connect(to), to, textOf: ({ method = "GET", path }) => `${method} ${path} HTTP/1.1\r\n${lines.join("")}\r\n` };
   }
 
   /** Resolves with a response of status 200. The agent treats each of our requests the same when it comes twice. */

@@ -272,6 +272,22 @@ test("an exit releases the instance after an outage of the agent, and warns duri
   assert.match(early.output(), /cannot deregister early/);
 });
 
+test("an exit releases the instance although the agent has restarted during synchronous work", async (t) => {
+  const { host, client } = await startHost(t);
+  const after = `const { readFileSync, writeSync } = await import("node:fs");
+    writeSync(1, "ready\\n");
+    readFileSync(0);
+    process.exit()`;
+  const program = await startProgram(t, host, { after });
+  await host.killAgent();
+  await host.startAgent();
+
+  program.child.stdin.end();
+
+  assert.deepEqual([await program.ended, program.output()], [0, "ready\n"]);
+  await released(client);
+});
+
 test("further signals do not keep the instance registered", async (t) => {
   const { host, client } = await startHost(t);
   const program = await startProgram(t, host, {});
