@@ -74,12 +74,15 @@ impl HostVariables {
             text = if let Some(rest) = after.strip_prefix("${") {
                 result.push_str("${");
                 rest
-            } else if !braced.is_empty() && after_braced.contains('}') {
-                let Some(rest) = after_braced.strip_prefix('}') else {
-                    bail!("${{{braced} has a modifier: expected ${{{braced}}}, or $${{ for a literal ${{")
-                };
+            } else if !braced.is_empty()
+                && let Some(rest) = after_braced.strip_prefix('}')
+            {
                 result.push_str(&self.value_of(braced, outer)?);
                 rest
+            } else if !braced.is_empty()
+                && [":-", ":=", ":?", ":+"].iter().any(|mark| after_braced.starts_with(mark))
+            {
+                bail!("${{{braced} has a modifier: expected ${{{braced}}}, or $${{ for a literal ${{")
             } else if ["PATH", "HOME"].contains(&bare)
                 || bare.starts_with("SANDBOX_")
                 || self.own.contains_key(bare)
@@ -121,6 +124,7 @@ mod tests {
             ("${SANDBOX_DISK}/a:$SANDBOX_DISK/b", "/disk/a:/disk/b"),
             ("$HOME:$PATH:${USER}", "/home:/bin:$HOME"),
             ("pa$$word$USER$1$HOMER${}${1}${a$", "pa$$word$USER$1$HOMER${}${1}${a$"),
+            ("${server.port} ${env:USER}", "${server.port} ${env:USER}"),
             ("$${USER}", "${USER}"),
         ] {
             assert_eq!(expand(&[("A", text)]).unwrap()["A"], expected);
