@@ -88,12 +88,16 @@ def gaps(load: Load, starts_s: list[float]) -> list[float]:
     ]
 
 
-def measure(shoal: Path, scenario: Scenario, steps: int, flags: Sequence[str]) -> dict[Route, str]:
+def measure(
+    shoal: Path, scenario: Scenario, steps: int, flags: Sequence[str], *, has_systemd: bool
+) -> dict[Route, str]:
     """Runs a scenario and returns its cells. Prints each route's errors to standard error."""
     with Sandbox(shoal) as sandbox, ExitStack() as running:
         cluster = DeploymentCluster(sandbox)
         hosts = cluster.web_hosts[: scenario.host_count]
-        instances = [WebInstance.start(host, flags=[*scenario.flags, *flags]) for host in hosts]
+        instances = [
+            WebInstance.start(host, flags=[*scenario.flags, *flags], has_systemd=has_systemd) for host in hosts
+        ]
         loads = cluster.start_routes(scenario.routes)
         started = [running.enter_context(load) for load in loads.values()]
         poll("every route has a success", lambda: all(load.last_success_s for load in started))
@@ -130,6 +134,9 @@ def main() -> None:
     )
     parser.add_argument("--steps", type=int, default=6, help="deployments, stops or restarts in each scenario")
     parser.add_argument("--drain", metavar="TIME", help="pass this --drain to `shoal run`, to compare with the default")
+    parser.add_argument(
+        "--without-systemd", action="store_true", help="start `shoal run` as a script does, so it drains less"
+    )
     arguments = parser.parse_args()
     flags = ["--drain", arguments.drain] if arguments.drain else []
 
@@ -143,7 +150,7 @@ def main() -> None:
         print("|---|---|" + "---:|" * len(Route))
         for scenario in scenarios:
             for shoal in arguments.shoal:
-                cells = measure(shoal, scenario, arguments.steps, flags)
+                cells = measure(shoal, scenario, arguments.steps, flags, has_systemd=not arguments.without_systemd)
                 print_row(scenario.label, shoal, *(cells.get(route, "") for route in Route))
 
 

@@ -50,25 +50,30 @@ class WebInstance:
     host: Host
     port: int
     flags: Sequence[str]
+    has_systemd: bool
     process: Process
 
     @staticmethod
-    def start(host: Host, port: int = BLUE_PORT, flags: Sequence[str] = ()) -> "WebInstance":
+    def start(
+        host: Host, port: int = BLUE_PORT, flags: Sequence[str] = (), *, has_systemd: bool = True
+    ) -> "WebInstance":
         """Returns once `shoal wait` does. `flags` are for `shoal run`."""
         server = [sys.executable, str(SERVER), str(port)]
         command = "shoal", "run", "web", "--port", str(port), *flags, "--", *server
-        # As under systemd, where the default drain applies.
-        process = host.spawn(f"web-{port}", "sh", "-c", 'SYSTEMD_EXEC_PID=$$ exec "$@"', "sh", *command)
+        # This variable is all that `shoal run` sees of systemd, and it selects the longer default drain.
+        supervisor = ["sh", "-c", 'SYSTEMD_EXEC_PID=$$ exec "$@"', "sh"] if has_systemd else []
+        process = host.spawn(f"web-{port}", *supervisor, *command)
         host.run("shoal", "wait", "web", "--port", str(port), "--pid", str(process.pid))
-        return WebInstance(host, port, flags, process)
+        return WebInstance(host, port, flags, has_systemd, process)
 
     def start_again(self) -> "WebInstance":
         """Repeats the command of an instance that has stopped."""
-        return WebInstance.start(self.host, self.port, self.flags)
+        return WebInstance.start(self.host, self.port, self.flags, has_systemd=self.has_systemd)
 
     def deploy(self) -> "WebInstance":
         """A blue-green deployment: starts a successor on the other port and stops this one. Returns the successor."""
-        successor = WebInstance.start(self.host, GREEN_PORT if self.port == BLUE_PORT else BLUE_PORT, self.flags)
+        port = GREEN_PORT if self.port == BLUE_PORT else BLUE_PORT
+        successor = WebInstance.start(self.host, port, self.flags, has_systemd=self.has_systemd)
         self.process.stop()
         return successor
 

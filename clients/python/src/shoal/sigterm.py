@@ -92,7 +92,7 @@ def _is_handled_natively() -> bool:
 
 
 def _before_fork() -> None:
-    # Python discards the signals that a child has caught before its hooks run, such as that of an early `terminate()`.
+    # Python discards the signals that a child has caught before its hooks run, as after an early `terminate()`.
     if isinstance(signal.getsignal(signal.SIGTERM), _SigtermHandler):
         _forking.must_unblock = signal.SIGTERM not in signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
 
