@@ -24,12 +24,13 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("console", &[]),
     ("consul_config", &[]),
     ("guests", &[]),
+    ("netlink", &[]),
     ("server_state", &[]),
     ("registrar", &["console", "server_state"]),
     ("doctor", &["console"]),
     ("proxy", &["console", "server_state"]),
     ("cli", &["console", "proxy", "registrar", "consul_config", "doctor", "screen"]),
-    ("sandbox", &["console", "guests"]),
+    ("sandbox", &["console", "guests", "netlink"]),
     ("demo", &["guests", "screen"]),
 ];
 

@@ -8,6 +8,8 @@ mod consul_config;
 mod demo;
 mod doctor;
 mod guests;
+#[cfg(target_os = "linux")]
+mod netlink;
 mod proxy;
 mod registrar;
 #[cfg(target_os = "linux")]

@@ -19,7 +19,6 @@
 
 mod fabric;
 mod namespaces;
-mod netlink;
 mod relay;
 mod remedies;
 mod stack;

@@ -3,8 +3,8 @@
 //! `eth0` is one end of a veth pair. The other end, the *uplink*, is alone in a second namespace, where applications cannot see
 //! it. A packet socket on the uplink receives what the host sends, and sends what the host receives.
 
-use super::netlink::RouteSocket;
 use super::{PREFIX_BITS, address_of, hardware_address_of};
+use crate::netlink::RouteSocket;
 use anyhow::Context as _;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;

@@ -15,15 +15,15 @@ use std::os::fd::AsRawFd as _;
 const VETH_INFO_PEER: u16 = 1;
 
 /// Configures the network namespace of the thread that has opened it.
-pub(super) struct RouteSocket(Socket);
+pub(crate) struct RouteSocket(Socket);
 
 impl RouteSocket {
-    pub(super) fn open() -> io::Result<Self> {
+    pub(crate) fn open() -> io::Result<Self> {
         Socket::new(Domain::from(libc::AF_NETLINK), Type::RAW, Some(libc::NETLINK_ROUTE.into())).map(Self)
     }
 
     /// Creates `name` here, and `peer` with this hardware address in `namespace`.
-    pub(super) fn add_veth(
+    pub(crate) fn add_veth(
         &self,
         name: &str,
         peer: &str,
@@ -45,11 +45,11 @@ impl RouteSocket {
     }
 
     /// Leaves the interface's other flags as they are.
-    pub(super) fn set_flags(&self, name: &str, flags: InterfaceFlags) -> io::Result<()> {
+    pub(crate) fn set_flags(&self, name: &str, flags: InterfaceFlags) -> io::Result<()> {
         self.request(libc::RTM_SETLINK, encode(link_header(flags), [(libc::IFLA_IFNAME, name.into())])?)
     }
 
-    pub(super) fn add_address(&self, name: &str, address: Ipv4Addr, prefix_bits: u8) -> io::Result<()> {
+    pub(crate) fn add_address(&self, name: &str, address: Ipv4Addr, prefix_bits: u8) -> io::Result<()> {
         // `struct ifaddrmsg`: family, prefix length, flags, scope and the interface's index.
         let header = [[libc::AF_INET as u8, prefix_bits, 0, 0], if_nametoindex(name)?.to_ne_bytes()].concat();
         let broadcast = address | Ipv4Addr::from_bits(u32::MAX >> prefix_bits);
