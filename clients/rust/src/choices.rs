@@ -33,6 +33,26 @@ impl<E: Borrow<Endpoint>> RankGroup<E> {
 }
 
 impl RankGroup {
+    /// Of the instances with this much doubt, one of those with the fewest connections for their weight.
+    fn least_busy(
+        &self,
+        wanted_doubt: usize,
+        doubt: impl Fn(&Endpoint) -> usize,
+        connections: impl Fn(&Endpoint) -> usize,
+    ) -> Option<&Endpoint> {
+        let equals = Vec::from_iter(self.endpoints.iter().filter(|endpoint| doubt(endpoint) == wanted_doubt));
+        let is_weighted = equals.iter().any(|endpoint| endpoint.weight > 0);
+        let load = |endpoint: &&Endpoint| match (is_weighted, endpoint.weight) {
+            (true, 0) => f64::INFINITY,
+            (true, weight) => connections(endpoint) as f64 / f64::from(weight),
+            (false, _) => connections(endpoint) as f64,
+        };
+        let loads = Vec::from_iter(equals.iter().map(load));
+        let least = loads.iter().copied().min_by(f64::total_cmp)?;
+        let idlest = equals.into_iter().zip(loads).filter(|(_, own)| *own <= least);
+        RankGroup::new(idlest.map(|(endpoint, _)| endpoint).collect()).draw(random::bits()).copied()
+    }
+
     fn least_doubted(&self, doubt: impl Fn(&Endpoint) -> usize) -> Option<(usize, &Endpoint)> {
         // Drawing again among the best after a miss gives each of those its exact share.
         for _ in 0..DRAWS_MAX.min(self.endpoints.len()) {
@@ -80,6 +100,18 @@ impl ChoiceGroups {
     /// All that [`Self::pick`] chooses from without standbys.
     pub(super) fn primaries(&self) -> impl Iterator<Item = &Endpoint> {
         self.groups[..self.primary_groups].iter().flat_map(|group| &group.endpoints)
+    }
+
+    /// Like [`Self::pick`] without standbys, but open connections decide before weights do.
+    pub(super) fn pick_least_busy(
+        &self,
+        doubt: impl Fn(&Endpoint) -> usize,
+        connections: impl Fn(&Endpoint) -> usize,
+    ) -> Option<&Endpoint> {
+        let least = doubt(self.pick(false, &doubt)?);
+        self.groups[..self.primary_groups]
+            .iter()
+            .find_map(|group| group.least_busy(least, &doubt, &connections))
     }
 
     /// Chooses by weight among the instances with the least doubt, and then with the best rank.

@@ -154,13 +154,23 @@ impl Balancer {
     /// Prefers instances that this call has not tried, then those that are not avoided, and then the better group.
     #[doc(hidden)]
     pub fn choose_for_call(&self, tried: &[Endpoint], uses_standby: bool) -> Option<Endpoint> {
-        let doubt = |endpoint: &Endpoint| {
-            let is_same =
-                |other: &&Endpoint| other.address == endpoint.address && other.port == endpoint.port;
-            let is_avoided = self.failed.contains(endpoint) || self.avoided.contains(endpoint);
-            2 * tried.iter().filter(is_same).count() + usize::from(is_avoided)
-        };
-        self.groups.borrow().pick(uses_standby, doubt).cloned()
+        self.groups.borrow().pick(uses_standby, |endpoint| self.doubt(endpoint, tried)).cloned()
+    }
+
+    /// Like [`Self::choose_for_call`], but of equal instances it takes the one with the fewest `connections` for its weight.
+    #[doc(hidden)]
+    pub fn choose_least_busy(
+        &self,
+        tried: &[Endpoint],
+        connections: impl Fn(&Endpoint) -> usize,
+    ) -> Option<Endpoint> {
+        self.groups.borrow().pick_least_busy(|endpoint| self.doubt(endpoint, tried), connections).cloned()
+    }
+
+    fn doubt(&self, endpoint: &Endpoint, tried: &[Endpoint]) -> usize {
+        let is_same = |other: &&Endpoint| other.address == endpoint.address && other.port == endpoint.port;
+        let is_avoided = self.failed.contains(endpoint) || self.avoided.contains(endpoint);
+        2 * tried.iter().filter(is_same).count() + usize::from(is_avoided)
     }
 }
 

@@ -19,6 +19,7 @@ mod member_status;
 mod network_facts;
 mod on_agent_failure;
 mod preference;
+mod proxy_options;
 mod text;
 mod verdict;
 
@@ -42,5 +43,7 @@ pub use member_status::MemberStatus;
 pub use network_facts::{JoinProgramFacts, NetworkFacts, PathSample, RefusedSend, RegistrarFacts};
 pub use on_agent_failure::OnAgentFailure;
 pub use preference::{ALL_INSTANCES_KEY, PRIORITY_KEY, SINGLE_WRITER_KEY};
+#[doc(hidden)]
+pub use proxy_options::{ConnectionPlacement, PATIENCE_KEY, PATIENCE_WANTED, PLACEMENT_KEY, parse_patience};
 pub use text::unquoted;
 pub use verdict::{InstanceCause, Usability};

@@ -5,6 +5,7 @@
 use crate::model::{
     ALL_INSTANCES_KEY, HANDSHAKE_ONLY, PORT_CHECK_KEY, PRIORITY_KEY, SINGLE_WRITER_KEY, TextError,
 };
+use shoal_types::{ConnectionPlacement, PATIENCE_KEY, PATIENCE_WANTED, PLACEMENT_KEY, parse_patience};
 use std::collections::BTreeMap;
 
 const KEYS: [&str; 4] = [PRIORITY_KEY, ALL_INSTANCES_KEY, SINGLE_WRITER_KEY, PORT_CHECK_KEY];
@@ -20,6 +21,9 @@ pub(crate) fn check_options(meta: &BTreeMap<String, String>) -> Result<(), TextE
             PRIORITY_KEY if value.parse::<u16>().is_err() => "a number from 0 to 65535",
             ALL_INSTANCES_KEY | SINGLE_WRITER_KEY if value.parse::<bool>().is_err() => "true or false",
             PORT_CHECK_KEY if !is_port_check(value) => "response or handshake",
+            PLACEMENT_KEY if ConnectionPlacement::parse(value).is_none() => "spread, together or least-busy",
+            PATIENCE_KEY if parse_patience(value).is_none() => PATIENCE_WANTED,
+            PLACEMENT_KEY | PATIENCE_KEY => continue,
             _ if !KEYS.contains(&key.as_str()) && KEYS.iter().any(|known| is_misspelling(key, known)) => {
                 "the key shoal-priority, shoal-all-instances, shoal-single-writer or shoal-port-check"
             }

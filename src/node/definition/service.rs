@@ -11,6 +11,7 @@ use crate::model::{
     SINGLE_WRITER_KEY, ServiceDefinition, ServiceLocality, ServiceName, ServiceRecord, TaggedAddress,
     Weights,
 };
+use shoal_types::{PATIENCE_KEY, PLACEMENT_KEY};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -67,6 +68,12 @@ request_fields! {
         /// Lookups return an instance only while it is the
         /// [only one that passes](reference/preference.md#a-single-writer).
         SingleWriter | single_writer: Option<bool>,
+        /// How proxies [place connections](proxy.md#new-connections) that are open at the same time.
+        ///
+        /// Schema: `"spread" | "together" | "least-busy"`
+        Placement: Option<String>,
+        /// How much longer proxies [wait before they reset](proxy.md#open-connections) a connection, such as `30s`.
+        Patience: Option<String>,
         Token,
         Kind,
         Proxy,
@@ -152,6 +159,12 @@ impl RawService {
         meta.extend((priority != 0).then(|| (PRIORITY_KEY.to_owned(), priority.to_string())));
         for (field, key) in [("AllInstances", ALL_INSTANCES_KEY), ("SingleWriter", SINGLE_WRITER_KEY)] {
             meta.extend(object.flag(field)?.then(|| (key.to_owned(), "true".to_owned())));
+        }
+        for (field, key) in [("Placement", PLACEMENT_KEY), ("Patience", PATIENCE_KEY)] {
+            let value = object.text(field)?;
+            if !value.is_empty() {
+                meta.insert(key.to_owned(), value);
+            }
         }
         let port_check = object.text("PortCheck")?;
         if port_check == HANDSHAKE_ONLY {

@@ -7,6 +7,7 @@ use shoal::client::{
     CheckSpec, Client, LookupPurpose, Service, default_socket_path, default_socket_path_for,
 };
 use shoal_protocol::model::{CheckStatus, OnAgentFailure, parse_duration};
+use shoal_types::{ConnectionPlacement, PATIENCE_KEY, PATIENCE_WANTED, PLACEMENT_KEY, parse_patience};
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -108,6 +109,15 @@ pub(in crate::cli) fn status() -> impl TypedValueParser<Value = CheckStatus> {
         .map(|word| CheckStatus::from_word(&word).expect("the parser accepts only valid statuses"))
 }
 
+pub(in crate::cli) fn placement() -> impl TypedValueParser<Value = ConnectionPlacement> {
+    PossibleValuesParser::new(ConnectionPlacement::ALL.map(ConnectionPlacement::as_str))
+        .map(|word| ConnectionPlacement::parse(&word).expect("the parser accepts only valid words"))
+}
+
+pub(in crate::cli) fn patience(text: &str) -> Result<Duration, String> {
+    parse_patience(text).ok_or_else(|| format!("expected {PATIENCE_WANTED}"))
+}
+
 fn on_agent_failure() -> impl TypedValueParser<Value = OnAgentFailure> {
     PossibleValuesParser::new(["verify", "critical"])
         .map(|word| OnAgentFailure::parse(&word).expect("the parser accepts only valid words"))
@@ -160,6 +170,14 @@ pub(in crate::cli) struct Definition {
     #[arg(long)]
     pub(in crate::cli) single_writer: bool,
 
+    /// How proxies place the connections to this service [default: together for port 3306, 5432 or 6432, otherwise spread]
+    #[arg(long, value_name = "HOW", value_parser = placement())]
+    pub(in crate::cli) placement: Option<ConnectionPlacement>,
+
+    /// Make proxies wait this much longer before they reset a connection, for long transactions [default: 0s]
+    #[arg(long, value_name = "DURATION", value_parser = patience)]
+    pub(in crate::cli) patience: Option<Duration>,
+
     /// Deregister the instance once a check has been critical for this long (minimum 1m) [default: never]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(in crate::cli) deregister_after: Option<Duration>,
@@ -179,6 +197,8 @@ impl Definition {
             || self.priority.is_some()
             || self.all_instances
             || self.single_writer
+            || self.placement.is_some()
+            || self.patience.is_some()
             || self.deregister_after.is_some()
             || self.on_agent_failure.is_some()
             || !self.tags.is_empty()
@@ -205,6 +225,12 @@ impl Definition {
         }
         if self.single_writer {
             service = service.single_writer();
+        }
+        if let Some(placement) = self.placement {
+            service = service.meta(PLACEMENT_KEY, placement.as_str());
+        }
+        if let Some(patience) = self.patience {
+            service = service.meta(PATIENCE_KEY, shoal::client::format_duration(patience));
         }
         if let Some(weight) = self.weight {
             service = service.weight(weight);
