@@ -61,6 +61,19 @@ pub struct TcpProgress {
 #[derive(Debug)]
 pub struct SocketDiag(Socket);
 
+impl From<Socket> for SocketDiag {
+    /// Takes a socket that [`SocketDiag::open`] has created, perhaps in another process.
+    fn from(socket: Socket) -> Self {
+        Self(socket)
+    }
+}
+
+impl From<SocketDiag> for Socket {
+    fn from(diag: SocketDiag) -> Self {
+        diag.0
+    }
+}
+
 impl SocketDiag {
     /// Fails on systems other than Linux, and where a sandbox forbids netlink.
     pub fn open() -> io::Result<Self> {

@@ -80,8 +80,8 @@ pub(crate) enum Command {
     Services(services::Services),
     /// Print the addresses of a service, nearest first
     Resolve(resolve::Resolve),
-    /// Forward a local port to a service, and reset dead connections
-    Proxy(proxy::ProxyFlags),
+    /// Let programs call services by name, and reset dead connections
+    Proxy(Box<proxy::ProxyFlags>),
     /// List the nodes in the cluster
     Members(members::Members),
     /// List the links to other clusters
@@ -267,7 +267,7 @@ async fn dispatch(
         Command::Consul(args) => consul::consul(*args, output).await,
         Command::Services(args) => services::services(args, output).await,
         Command::Resolve(args) => resolve::resolve(args, output).await,
-        Command::Proxy(args) => proxy::proxy(args, output).await,
+        Command::Proxy(args) => proxy::proxy(*args, output).await,
         Command::Members(args) => members::members(args, output).await,
         Command::Link(args) => link::link(args, output).await,
         Command::Rtt(args) => rtt::rtt(args, output).await,

@@ -6,10 +6,11 @@
 //! execute it twice. The bytes do not say which kind a caller is, so its pauses decide. Between the two clear cases, the bytes are
 //! delivered if the outage is short.
 
+use super::kernel::ConnectionDiag;
 use super::link::LinkEnd;
+use super::listener::CallerOrigin;
 use super::outage::OUTAGE_WAIT;
 use mio::event::Event;
-use shoal::host::os::sock_diag::SocketDiag;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -27,6 +28,7 @@ const ONE_WAY_FROM: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct WaitingCaller {
     pub(super) end: LinkEnd,
+    pub(super) origin: CallerOrigin,
     accepted: Instant,
     /// How many bytes it has sent, and when the last ones arrived.
     sent: (u64, Instant),
@@ -37,8 +39,8 @@ pub(super) struct WaitingCaller {
 }
 
 impl WaitingCaller {
-    pub(super) const fn new(end: LinkEnd, now: Instant) -> Self {
-        Self { end, accepted: now, sent: (0, now), final_pause: None, has_paused: false }
+    pub(super) const fn new(end: LinkEnd, origin: CallerOrigin, now: Instant) -> Self {
+        Self { end, origin, accepted: now, sent: (0, now), final_pause: None, has_paused: false }
     }
 
     /// Returns whether it still needs a server.
@@ -62,12 +64,12 @@ impl WaitingCaller {
     }
 
     /// Whether it has waited after its last byte, and then closed. Such bytes go only to a service that has had no outage.
-    pub(super) fn has_given_up(&self, diag: Option<&SocketDiag>) -> bool {
+    pub(super) fn has_given_up(&self, diag: Option<&ConnectionDiag>) -> bool {
         self.final_pause.is_some_and(|pause| pause >= GIVEN_UP_FROM) && !self.still_reads(diag)
     }
 
     /// Whether its wait is over. At `hoped_at`, it last waited for a silent instance that lookups return.
-    pub(super) fn is_overdue(&self, hoped_at: Instant, diag: Option<&SocketDiag>, now: Instant) -> bool {
+    pub(super) fn is_overdue(&self, hoped_at: Instant, diag: Option<&ConnectionDiag>, now: Instant) -> bool {
         let since = if self.end.has_ended() { self.accepted } else { hoped_at };
         if now < since + OUTAGE_WAIT && now < self.accepted + SILENT_WAIT_MAX {
             return false;
@@ -75,7 +77,7 @@ impl WaitingCaller {
         now >= self.accepted + ONE_WAY_WAIT_MAX || !self.merely_writes(diag)
     }
 
-    fn merely_writes(&self, diag: Option<&SocketDiag>) -> bool {
+    fn merely_writes(&self, diag: Option<&ConnectionDiag>) -> bool {
         let (bytes, last_at) = self.sent;
         if self.end.has_ended() {
             return bytes > 0 && !self.has_paused && !self.still_reads(diag);
@@ -84,9 +86,7 @@ impl WaitingCaller {
     }
 
     /// A FIN may only end the request, as with `nc -N`.
-    fn still_reads(&self, diag: Option<&SocketDiag>) -> bool {
-        let stream = &self.end.stream;
-        let is_open = || diag?.is_open(stream.peer_addr().ok()?, stream.local_addr().ok()?).ok();
-        is_open() == Some(true)
+    fn still_reads(&self, diag: Option<&ConnectionDiag>) -> bool {
+        diag.is_some_and(|diag| diag.has_caller_socket(&self.end.stream, &self.origin))
     }
 }

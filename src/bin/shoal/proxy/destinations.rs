@@ -1,6 +1,7 @@
 //! Where new connections can go: the routes, the addresses behind names, and the addresses that must not be reached.
 
 use super::errands::{Errand, ErrandSender};
+use super::names::NameRange;
 use super::outage::{InstanceTestResult, OutageWatch};
 use super::placement::ConnectionPlacer;
 use super::routes::{ServiceRoutes, WriterRole};
@@ -28,11 +29,10 @@ pub(super) struct Destinations {
 }
 
 impl Destinations {
-    /// `own` are the addresses at which the proxy listens.
     pub(super) fn new(
         routes: ServiceRoutes,
         placer: ConnectionPlacer,
-        own: Vec<SocketAddr>,
+        own: OwnAddresses,
         errands: ErrandSender,
         now: Instant,
     ) -> Self {
@@ -54,7 +54,7 @@ impl Destinations {
         if self.lacks_agent(now) {
             return None;
         }
-        self.placer.kept_instance(tried).or_else(|| self.routes.balancer.choose_for_call(tried, false))
+        self.placer.choose(tried, &self.routes)
     }
 
     /// Why there is no instance to choose.
@@ -91,10 +91,28 @@ impl Destinations {
     }
 }
 
+/// Where the proxy accepts callers, and so must not connect to.
+#[derive(Debug)]
+pub(super) enum OwnAddresses {
+    Port(Vec<SocketAddr>),
+    Names(NameRange),
+}
+
+impl OwnAddresses {
+    fn objection(&self, target: SocketAddr) -> Option<&'static str> {
+        match self {
+            Self::Port(addresses) => addresses.iter().find_map(|own| objection(*own, target)),
+            Self::Names(range) => {
+                range.contains(target.ip()).then_some("its address is a name of this proxy")
+            }
+        }
+    }
+}
+
 /// Turns instances into the addresses that the proxy may connect to.
 #[derive(Debug)]
 pub(super) struct InstanceAddresses {
-    own: Vec<SocketAddr>,
+    own: OwnAddresses,
     /// The instances whose address is a name.
     names: BTreeMap<String, ResolvedName>,
     errands: ErrandSender,
@@ -125,7 +143,7 @@ impl InstanceAddresses {
         };
         let (mut addresses, mut why) = (Vec::new(), "its name does not resolve");
         for address in ips.into_iter().map(|ip| SocketAddr::new(ip, endpoint.port)) {
-            match self.own.iter().find_map(|own| objection(*own, address)) {
+            match self.own.objection(address) {
                 Some(objection) => why = objection,
                 None => addresses.push(address),
             }
@@ -153,11 +171,15 @@ impl InstanceAddresses {
 /// Why a proxy that listens on `own` must not connect to `target`.
 fn objection(own: SocketAddr, target: SocketAddr) -> Option<&'static str> {
     let (own_ip, ip) = (own.ip().to_canonical(), target.ip().to_canonical());
-    if !own_ip.is_loopback() && (ip.is_loopback() || ip.is_unspecified()) {
+    if !own_ip.is_loopback() && leads_to_loopback(ip) {
         return Some("its server may trust local callers, and this proxy listens beyond loopback");
     }
     let is_own = || ip == own_ip || ip.is_unspecified() || (own_ip.is_unspecified() && is_of_this_host(ip));
     (target.port() == own.port() && is_own()).then_some("that is this proxy's own port")
+}
+
+pub(super) const fn leads_to_loopback(ip: IpAddr) -> bool {
+    ip.to_canonical().is_loopback() || ip.to_canonical().is_unspecified()
 }
 
 /// Binding would not tell, because a host with floating addresses lets programs bind to any.

@@ -4,15 +4,17 @@
 //! alongside it each second instead, as in RFC 8305. The caller's bytes stay in its socket until one attempt has won.
 
 use super::caller::WaitingCaller;
-use super::destinations::Destinations;
+use super::destinations::{Destinations, leads_to_loopback};
+use super::kernel::ConnectionDiag;
 use super::link::LinkEnd;
+use super::listener::CallerOrigin;
+use super::placement::LoadShare;
 use super::routes::PeerAddress;
 use super::sockets::{begin_handshake, limit_source_ports, nonblocking_socket, prepare};
 use mio::event::Event;
 use mio::net::TcpStream;
 use shoal::client::Endpoint;
 use shoal::host::os::shortage::prevented_connection;
-use shoal::host::os::sock_diag::SocketDiag;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -38,6 +40,7 @@ struct DialAttempt {
     is_avoided: bool,
     /// Its silence has been noted.
     is_overdue: bool,
+    load: LoadShare,
 }
 
 /// A server that has accepted.
@@ -46,6 +49,7 @@ pub(super) struct DialedServer {
     pub(super) endpoint: Endpoint,
     /// The local address and the server's.
     pub(super) addresses: (SocketAddr, SocketAddr),
+    pub(super) load: LoadShare,
 }
 
 /// Registers the socket of the attempt with this number.
@@ -69,9 +73,9 @@ pub(super) struct PendingDial {
 }
 
 impl PendingDial {
-    pub(super) fn new(caller: LinkEnd, now: Instant) -> Self {
+    pub(super) fn new(caller: LinkEnd, origin: CallerOrigin, now: Instant) -> Self {
         Self {
-            caller: WaitingCaller::new(caller, now),
+            caller: WaitingCaller::new(caller, origin, now),
             is_queued: false,
             hoped_at: now,
             attempts: Default::default(),
@@ -97,7 +101,7 @@ impl PendingDial {
             Ok(Some(local)) => Ok(local),
             Err(error) => Err(error),
         };
-        let DialAttempt { stream, endpoint, target, is_avoided, .. } = self.attempts[number].take()?;
+        let DialAttempt { stream, endpoint, target, is_avoided, load, .. } = self.attempts[number].take()?;
         let local = local.inspect_err(|error| self.note_failure(&endpoint, target, error, to)).ok()?;
         if is_avoided {
             to.routes.balancer.note_recovery(&endpoint);
@@ -108,7 +112,7 @@ impl PendingDial {
         to.outage.note_success();
         let mut end = LinkEnd::new(stream);
         end.note_event(event);
-        Some(DialedServer { end, endpoint, addresses: (local, target) })
+        Some(DialedServer { end, endpoint, addresses: (local, target), load })
     }
 
     fn note_failure(
@@ -131,7 +135,7 @@ impl PendingDial {
         &mut self,
         to: &mut Destinations,
         register: AttemptRegistrar<'_>,
-        diag: Option<&SocketDiag>,
+        diag: Option<&ConnectionDiag>,
         now: Instant,
     ) -> Result<bool, String> {
         if to.outage.since().is_some() && self.caller.has_given_up(diag) {
@@ -212,7 +216,7 @@ impl PendingDial {
         }
         self.last_try = now;
         self.tried.push(endpoint.clone());
-        let target = match addresses {
+        let mut target = match addresses {
             Ok(addresses) => addresses[tries % addresses.len()],
             Err(why) => {
                 self.failure = Some(why);
@@ -220,6 +224,14 @@ impl PendingDial {
                 return true;
             }
         };
+        if self.caller.origin.is_foreign && leads_to_loopback(target.ip()) {
+            let caller = self.caller.origin.address.ip();
+            self.failure = Some(format!("{endpoint} may trust local callers, and {caller} is not one"));
+            return true;
+        }
+        target.set_port(
+            to.routes.port_for(&endpoint, self.caller.origin.dialled.map(|dialled| dialled.port())),
+        );
         // The kernel repeats a SYN itself.
         if self.pending().any(|attempt| attempt.target == target) {
             return true;
@@ -230,10 +242,17 @@ impl PendingDial {
             .unwrap_or(0);
         match connect(target).and_then(|mut stream| register(&mut stream, number).map(|()| stream)) {
             Ok(stream) => {
-                to.placer.note_attempt(&endpoint);
+                let load = to.placer.note_attempt(&endpoint, target.port());
                 let is_avoided = to.routes.balancer.begin_try(&endpoint, NEXT_ATTEMPT_AFTER);
-                self.attempts[number] =
-                    Some(DialAttempt { stream, endpoint, target, began: now, is_avoided, is_overdue: false });
+                self.attempts[number] = Some(DialAttempt {
+                    stream,
+                    endpoint,
+                    target,
+                    began: now,
+                    is_avoided,
+                    is_overdue: false,
+                    load,
+                });
             }
             Err(error) => self.note_failure(&endpoint, target, &error, to),
         }

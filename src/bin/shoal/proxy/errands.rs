@@ -5,7 +5,7 @@
 //! is closed by then, so this host's kernel answers with the reset that the server expects. Any other server's SYN-ACK gets a reset
 //! too. No handshake is completed, because MariaDB blocks a host after 100 connections that do not log in.
 
-use super::forwarder::{ForwarderInput, ForwarderInputs};
+use super::inputs::{ForwarderInput, ForwarderInputs};
 use super::outage::InstanceTestResult;
 use super::routes::PeerAddress;
 use super::sockets::{begin_handshake, limit_source_ports, nonblocking_socket};
@@ -85,6 +85,7 @@ struct OrphanedSession {
 /// By server.
 type OrphanedSessions = RefCell<BTreeMap<SocketAddr, Vec<OrphanedSession>>>;
 
+/// Returns when the forwarder has ended, and the last errand is done.
 pub(super) async fn run(mut errands: mpsc::UnboundedReceiver<Errand>, forwarder: &ForwarderInputs) {
     let sessions = OrphanedSessions::default();
     let mut running: FuturesUnordered<LocalBoxFuture<'_, ()>> = FuturesUnordered::new();
@@ -94,7 +95,7 @@ pub(super) async fn run(mut errands: mpsc::UnboundedReceiver<Errand>, forwarder:
             errand = errands.recv() => errand,
         };
         match errand {
-            None => return,
+            None => return running.count().map(drop).await,
             Some(Errand::Resolve(name)) => running.push(Box::pin(async move {
                 let found = tokio::net::lookup_host((name.clone(), 0)).await.into_iter().flatten();
                 forwarder.send(ForwarderInput::Resolved(name, found.map(|address| address.ip()).collect()));

@@ -13,12 +13,17 @@ use tokio::time::Instant;
 
 #[derive(Debug)]
 pub(super) struct Failovers {
-    pub(super) patience: Duration,
+    /// The caller's flag, which wins over the owner's option.
+    pub(super) patience: Option<Duration>,
     pub(super) errands: ErrandSender,
     pub(super) log: ProxyLog,
 }
 
 impl Failovers {
+    fn patience(&self, to: &Destinations) -> Duration {
+        self.patience.unwrap_or(to.routes.patience)
+    }
+
     /// Returns whether the connection with this number is to be reset now.
     pub(super) fn ends(
         &self,
@@ -28,7 +33,7 @@ impl Failovers {
         now: Instant,
     ) -> bool {
         let (peer, silence) = (&session.peer, &session.silence);
-        let cause = peer.reset_cause(silence, number, self.patience, now);
+        let cause = peer.reset_cause(silence, number, self.patience(to), now);
         let mut replacement = None;
         // The wait for a flaw counts only while there is a replacement, so the tests begin with the flaw.
         if cause.map_or_else(|| peer.verdict.get().has_flaw(), ResetCause::needs_replacement) {
@@ -54,7 +59,8 @@ impl Failovers {
             self.errands.send(session.as_errand()).ok();
         }
         if peer.note_reset(cause, now) {
-            let (address, node, why) = (&peer.address, &peer.endpoint.node, cause.describe(self.patience));
+            let (address, node, why) =
+                (&peer.address, &peer.endpoint.node, cause.describe(self.patience(to)));
             let replacement = replacement.map(|found| format!("; {found} takes over")).unwrap_or_default();
             self.log.line(format!(
                 "resetting the connections to {address} on {node}, because {why}{replacement}"
@@ -72,7 +78,7 @@ impl Failovers {
         now: Instant,
     ) {
         let peer = &session.peer;
-        let may_replace_itself = ResetCause::is_silent_for_long(&session.silence, self.patience);
+        let may_replace_itself = ResetCause::is_silent_for_long(&session.silence, self.patience(to));
         if !peer.begin_search(now) && !may_replace_itself {
             return;
         }

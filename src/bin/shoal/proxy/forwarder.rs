@@ -1,29 +1,31 @@
-//! The loop that owns every connection. It is a plain epoll loop, because a task for each would take several times the memory.
+//! The loop that owns every connection to one service. It is a plain epoll loop, because a task for each would take several times the memory.
 //!
 //! Open connections come first in each turn. New ones then get a fixed time, because one `connect` can take milliseconds.
 
+use super::budget::ConnectionBudget;
+use super::channel::{InheritedService, ProxyOrder};
 use super::destinations::Destinations;
 use super::dial::{ATTEMPTS_MAX, DialedServer, PendingDial};
-use super::errands::{ErrandSender, PeerAnswer};
+use super::errands::ErrandSender;
 use super::failover::Failovers;
-use super::link::{ByteLink, ByteLinkState, LinkEnd};
+use super::inputs::{ForwarderInput, ForwarderInputs, TurnCounter};
+use super::kernel::ConnectionDiag;
+use super::link::{ByteLinkState, LinkEnd};
 use super::listener::{PORT_KEPT_FOR, PortAdmission, ProxyListener};
 use super::log::ProxyLog;
-use super::outage::{InstanceTestResult, OUTAGE_WAIT};
+use super::outage::OUTAGE_WAIT;
 use super::peers::ProxyPeers;
-use super::placement::{ConnectionPlacement, ConnectionPlacer};
+use super::placement::ConnectionPlacer;
 use super::routes::{PeerAddress, ServiceRoutes};
 use super::session::{ProxySession, SWEEP_EVERY};
 use super::transfer::TransferSpace;
 use mio::event::Event;
 use mio::{Events, Interest, Poll, Token, Waker};
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use shoal::client::Endpoint;
 use shoal::host::os::sock_diag::SocketDiag;
+use shoal_types::ConnectionPlacement;
 use slab::Slab;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
-use std::net::IpAddr;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -40,40 +42,8 @@ const INTEREST: Interest = cfg_select! {
 };
 /// The time for new connections in each turn.
 const DIALING_PER_TURN: Duration = Duration::from_millis(1);
-/// Descriptors for the agent, name servers, tests and further attempts.
-const RESERVED_FILES: u64 = 32;
-const FILES_MAX: u64 = 1 << 20;
 /// A lasting trouble is logged this often.
 const COMPLAIN_EVERY: Duration = Duration::from_secs(30);
-
-/// What the other thread tells the forwarder.
-#[derive(Debug)]
-pub(super) enum ForwarderInput {
-    /// With the service, if that has changed.
-    AgentResponded(Option<Box<ServiceRoutes>>),
-    AgentFailed,
-    Resolved(String, Vec<IpAddr>),
-    /// With the test's number.
-    InstanceTested(u64, InstanceTestResult),
-    ReplacementTested {
-        peer: PeerAddress,
-        tested: Vec<Endpoint>,
-        accepted: Option<Endpoint>,
-        peer_answer: PeerAnswer,
-    },
-    /// Ends the proxy once no connection is open, and after this time at the latest.
-    Stop(Duration),
-}
-
-pub(super) struct ForwarderInputs(mpsc::Sender<ForwarderInput>, Arc<Waker>);
-
-impl ForwarderInputs {
-    pub(super) fn send(&self, input: ForwarderInput) {
-        if self.0.send(input).is_ok() {
-            self.1.wake().ok();
-        }
-    }
-}
 
 enum ProxyConnection {
     Dialing(Box<PendingDial>),
@@ -83,13 +53,24 @@ enum ProxyConnection {
     Closed,
 }
 
-/// What the operator has chosen.
-#[derive(Debug, Clone, Copy)]
+/// What the caller has chosen. It wins over the options of the service's owner.
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ForwardingRules {
     /// Lengthens the waits for a peer that is silent, hangs or fails its check.
-    pub(crate) patience: Duration,
-    /// `None` lets the instance's port decide.
+    pub(crate) patience: Option<Duration>,
     pub(crate) placement: Option<ConnectionPlacement>,
+}
+
+/// What a forwarder starts with.
+pub(super) struct ForwarderPlan {
+    pub(super) listener: ProxyListener,
+    /// Sees the listener's sockets, if the host's sock_diag does not.
+    pub(super) private_diag: Option<SocketDiag>,
+    pub(super) routes: ServiceRoutes,
+    pub(super) rules: ForwardingRules,
+    pub(super) inherited: InheritedService,
+    pub(super) budget: ConnectionBudget,
+    pub(super) log: ProxyLog,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -104,7 +85,7 @@ struct Forwarder {
     /// False after an error that needs time to pass.
     can_accept: bool,
     connections: Slab<ProxyConnection>,
-    connections_max: usize,
+    budget: ConnectionBudget,
     /// Those that need another turn, and those whose numbers can be freed.
     busy: Vec<usize>,
     closed: Vec<usize>,
@@ -115,7 +96,7 @@ struct Forwarder {
     failovers: Failovers,
     space: TransferSpace,
     /// `None` where the kernel does not say what a peer has acknowledged.
-    diag: Option<SocketDiag>,
+    diag: Option<ConnectionDiag>,
     log: ProxyLog,
     complained_at: Option<Instant>,
     outage_report: OutageReport,
@@ -134,46 +115,32 @@ enum OutageReport {
 
 /// Starts the forwarding thread. The port is in its first state when this returns. The receiver gets the thread's result.
 pub(super) fn start(
-    listener: ProxyListener,
-    routes: ServiceRoutes,
-    rules: ForwardingRules,
+    mut plan: ForwarderPlan,
     errands: ErrandSender,
-    log: ProxyLog,
 ) -> io::Result<(ForwarderInputs, oneshot::Receiver<io::Result<()>>)> {
     let (poll, (sender, inputs)) = (Poll::new()?, mpsc::channel());
-    let waker = Arc::new(Waker::new(poll.registry(), INPUTS)?);
-    let mut listener = listener;
-    let state = if routes.candidates.is_empty() { PortAdmission::Waiting } else { PortAdmission::Open };
-    listener.set_state(state).map_err(io::Error::other)?;
-    listener.register(poll.registry(), LISTENER)?;
-    let (ended, result) = oneshot::channel();
-    let run = move || Forwarder::new(poll, listener, routes, rules, errands, log)?.run(&inputs);
+    let handle = ForwarderInputs {
+        sender,
+        waker: Arc::new(Waker::new(poll.registry(), INPUTS)?),
+        turns: TurnCounter::default(),
+    };
+    let is_down = plan.routes.candidates.is_empty() || plan.inherited.is_down;
+    let state = if is_down { PortAdmission::Waiting } else { PortAdmission::Open };
+    plan.listener.set_state(state).map_err(io::Error::other)?;
+    plan.listener.register(poll.registry(), LISTENER)?;
+    let ((ended, result), turns) = (oneshot::channel(), handle.turns.clone());
+    let run = move || Forwarder::new(poll, plan, errands).run(&inputs, &turns);
     std::thread::Builder::new().name("shoal-forward".to_owned()).spawn(move || ended.send(run()))?;
-    Ok((ForwarderInputs(sender, waker), result))
-}
-
-/// Raises the limit of open files. Further callers wait in the listener's queue, so that an accepted one can reach a server.
-fn connections_max() -> io::Result<usize> {
-    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    let wanted = hard.min(FILES_MAX);
-    let files =
-        if soft < wanted && setrlimit(Resource::RLIMIT_NOFILE, wanted, hard).is_ok() { wanted } else { soft };
-    Ok((files.min(FILES_MAX).saturating_sub(RESERVED_FILES) / 2).max(1) as usize)
+    Ok((handle, result))
 }
 
 impl Forwarder {
-    fn new(
-        poll: Poll,
-        listener: ProxyListener,
-        routes: ServiceRoutes,
-        rules: ForwardingRules,
-        errands: ErrandSender,
-        log: ProxyLog,
-    ) -> io::Result<Self> {
-        let (now, own, diag) = (Instant::now(), listener.addresses(), SocketDiag::open());
+    fn new(poll: Poll, plan: ForwarderPlan, errands: ErrandSender) -> Self {
+        let ForwarderPlan { listener, private_diag, routes, rules, inherited, budget, log } = plan;
+        let (now, diag) = (Instant::now(), SocketDiag::open());
         // gVisor lacks this socket, which tells it from Linux.
         let space = TransferSpace::new(diag.is_ok());
-        let diag = diag.and_then(|diag| diag.check_tcp(own[0]).map(|()| diag));
+        let diag = diag.and_then(|diag| ConnectionDiag::new(diag, private_diag, listener.addresses()[0]));
         if let Err(error) = &diag {
             log.line(format!(
                 "cannot ask the kernel about connections, so those to a silent host end only after 15 minutes: {error}"
@@ -181,22 +148,23 @@ impl Forwarder {
         }
         let outage_report =
             if routes.candidates.is_empty() { OutageReport::AtStart } else { OutageReport::Nothing };
-        Ok(Self {
+        let placer = ConnectionPlacer::new(rules.placement, inherited.kept.as_ref(), &routes);
+        let mut destinations =
+            Destinations::new(routes, placer, listener.own_addresses(), errands.clone(), now);
+        if inherited.is_down {
+            destinations.watch_for_outage(now);
+            destinations.outage.inherit_outage(now);
+        }
+        Self {
             poll,
             listener,
             can_accept: true,
             connections: Slab::new(),
-            connections_max: connections_max()?,
+            budget,
             busy: Vec::new(),
             closed: Vec::new(),
             due_dials: VecDeque::new(),
-            destinations: Destinations::new(
-                routes,
-                ConnectionPlacer::new(rules.placement),
-                own,
-                errands.clone(),
-                now,
-            ),
+            destinations,
             peers: ProxyPeers::default(),
             failovers: Failovers { patience: rules.patience, errands, log: log.clone() },
             space,
@@ -206,20 +174,25 @@ impl Forwarder {
             outage_report,
             next_sweep: now,
             stop: None,
-        })
+        }
     }
 
-    /// Returns once the proxy has stopped.
-    fn run(mut self, inputs: &mpsc::Receiver<ForwarderInput>) -> io::Result<()> {
+    /// Returns once the proxy has stopped, or has retired and has no connection left.
+    fn run(mut self, inputs: &mpsc::Receiver<ForwarderInput>, turns: &TurnCounter) -> io::Result<()> {
         let (mut events, mut now) = (Events::with_capacity(1_024), Instant::now());
         loop {
             self.update_port(now);
-            if self.stop.is_some_and(|stop| now >= stop.connections || self.connections.is_empty()) {
+            let is_done = self.listener.is_closed() && self.connections.is_empty();
+            if is_done || self.stop.is_some_and(|stop| now >= stop.connections) {
                 self.report_undelivered_callers();
                 return Ok(());
             }
             let timeout = self.next_turn(now).map(|at| at - now);
-            match self.poll.poll(&mut events, timeout) {
+            self.budget.publish(self.connections.len());
+            turns.advance();
+            let polled = self.poll.poll(&mut events, timeout);
+            turns.advance();
+            match polled {
                 Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
                 Ok(()) | Err(_) => now = Instant::now(),
             }
@@ -280,7 +253,7 @@ impl Forwarder {
             // A caller that arrives from now on repeats its SYN, which a successor can answer.
             self.set_port_state(PortAdmission::Waiting, now);
             self.accept_queued_callers(now);
-            self.listener.close();
+            self.listener.close(self.poll.registry());
         } else if self.listener.state() != Some(wanted) {
             self.set_port_state(wanted, now);
             if self.listener.state() == Some(PortAdmission::Open) {
@@ -337,7 +310,7 @@ impl Forwarder {
     }
 
     fn has_acceptable_caller(&self) -> bool {
-        self.listener.has_callers() && self.can_accept && self.connections.len() < self.connections_max
+        self.listener.has_callers() && self.can_accept && self.budget.has_room(self.connections.len())
     }
 
     /// These callers have completed their handshakes, so they may have written already.
@@ -353,22 +326,23 @@ impl Forwarder {
         if !self.listener.has_callers() || !self.can_accept {
             return None;
         }
-        if self.connections.len() >= self.connections_max {
-            let count = self.connections_max;
+        let count = self.connections.len();
+        if !self.budget.has_room(count) {
             self.complain(now, || {
                 format!("{count} connections are open, so further ones wait: raise the limit of open files")
             });
             return None;
         }
         let token = Token(self.connections.vacant_key() * TOKENS_PER_CONNECTION);
-        let registered =
-            |mut stream| self.poll.registry().register(&mut stream, token, INTEREST).map(|()| stream);
+        let registered = |(mut stream, origin)| {
+            self.poll.registry().register(&mut stream, token, INTEREST).map(|()| (stream, origin))
+        };
         match self.listener.accept().transpose()?.and_then(registered) {
-            Ok(stream) => {
+            Ok((stream, origin)) => {
                 if self.connections.is_empty() {
                     self.destinations.placer.note_idle();
                 }
-                let dial = Box::new(PendingDial::new(LinkEnd::new(stream), now));
+                let dial = Box::new(PendingDial::new(LinkEnd::new(stream), origin, now));
                 Some(self.connections.insert(ProxyConnection::Dialing(dial)))
             }
             Err(error) => {
@@ -434,10 +408,9 @@ impl Forwarder {
         let ProxyConnection::Dialing(dial) = std::mem::replace(connection, ProxyConnection::Closed) else {
             return;
         };
-        let peer = self.peers.share(server.endpoint, &self.destinations.routes, now);
-        let link = ByteLink { caller: dial.caller.end, server: server.end };
-        *connection =
-            ProxyConnection::Open(Box::new(ProxySession::new(link, peer, server.addresses, now)), attempt);
+        let session =
+            ProxySession::new(dial.caller.end, server, &mut self.peers, &self.destinations.routes, now);
+        *connection = ProxyConnection::Open(Box::new(session), attempt);
     }
 
     fn pump(&mut self, number: usize, now: Instant) {
@@ -497,9 +470,32 @@ impl Forwarder {
                     peer.end_test(accepted.as_ref().map(PeerAddress::of), peer_answer, now);
                 }
             }
-            ForwarderInput::Stop(wait) => {
-                self.stop =
-                    Some(StopDeadlines { port: now + wait.min(PORT_KEPT_FOR), connections: now + wait });
+            ForwarderInput::Order(ProxyOrder::Lead) => self.listener.forget_state(),
+            ForwarderInput::Order(ProxyOrder::Retire) => self.listener.close(self.poll.registry()),
+            ForwarderInput::Order(ProxyOrder::Stop(wait)) => {
+                if self.stop.is_none_or(|earlier| now + wait < earlier.connections) {
+                    let (port, connections) = (now + wait.min(PORT_KEPT_FOR), now + wait);
+                    self.stop = Some(StopDeadlines { port, connections });
+                }
+            }
+            ForwarderInput::RetireIfIdle(respond) => {
+                if self.connections.is_empty() {
+                    self.listener.close(self.poll.registry());
+                }
+                respond.send(self.connections.is_empty()).ok();
+                return;
+            }
+            ForwarderInput::Describe(respond) => {
+                let to = &self.destinations;
+                let service = InheritedService {
+                    has_instances: !to.routes.candidates.is_empty(),
+                    is_down: to.outage.since().is_some(),
+                    kept: to
+                        .placer
+                        .kept_address()
+                        .filter(|_| !self.connections.is_empty() || to.placer.is_inherited()),
+                };
+                return drop(respond.send(service));
             }
         }
         self.next_sweep = now;

@@ -194,10 +194,10 @@ impl ByteLink {
         if self.server.is_broken { (&self.server, &self.caller) } else { (&self.caller, &self.server) }
     }
 
-    /// The socket of the end that is left, and the bytes that are not in it yet. `None` if there are none, and no more will come.
-    pub(super) fn remainder(&self) -> (&TcpStream, Option<usize>) {
+    /// The bytes for the end that is left that are not in its socket yet. `None` if there are none, and no more will come.
+    pub(super) fn remainder(&self) -> Option<usize> {
         let (gone, left) = self.gone_and_left();
-        (&left.stream, (!gone.is_exhausted).then_some(left.backlog.0.len() - left.backlog.1))
+        (!gone.is_exhausted).then_some(left.backlog.0.len() - left.backlog.1)
     }
 
     /// Whether the end that is left has sent bytes that nobody will take.

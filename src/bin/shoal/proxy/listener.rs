@@ -4,11 +4,13 @@
 //! during an outage the port itself makes callers wait, or refuses them ([`PortAdmission`]). It stays bound throughout, because another
 //! user could otherwise take it, and receive the callers' passwords.
 
-use super::sockets::{drop_packets, nonblocking_socket, prepare};
+use super::destinations::OwnAddresses;
+use super::names::NameRange;
+use super::sockets::{drop_packets, nonblocking_socket, original_destination, prepare};
 use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Registry, Token};
 use shoal::host::os::tcp_port_holder;
-use socket2::{SockRef, TcpKeepalive};
+use socket2::{SockRef, Socket, TcpKeepalive};
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
 use std::time::Duration;
@@ -55,6 +57,16 @@ pub(super) enum PortAdmission {
     Refusing,
 }
 
+/// Where a caller comes from.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CallerOrigin {
+    pub(super) address: SocketAddr,
+    /// The address and port that the caller of a name has dialled.
+    pub(super) dialled: Option<SocketAddr>,
+    /// It calls a name from a container's network.
+    pub(super) is_foreign: bool,
+}
+
 /// The sockets that accept callers.
 #[derive(Debug)]
 pub(crate) struct ProxyListener {
@@ -64,6 +76,8 @@ pub(crate) struct ProxyListener {
     state: Option<PortAdmission>,
     /// The sockets take turns, so that neither starves the other's callers.
     turn: usize,
+    /// Set for the listener of a name.
+    range: Option<NameRange>,
 }
 
 #[derive(Debug)]
@@ -100,7 +114,33 @@ impl ProxyListener {
                 Err(_) => {}
             }
         }
-        Ok(Self { sockets, state: None, turn: 0 })
+        Ok(Self { sockets, state: None, turn: 0, range: None })
+    }
+
+    /// Takes sockets that are already bound, and that another process may have used.
+    pub(super) fn adopt(sockets: Vec<Socket>, range: Option<NameRange>) -> io::Result<Self> {
+        let adopt = |socket: Socket| {
+            let socket = TcpListener::from_std(socket.into());
+            let address = socket.local_addr()?;
+            Ok(PortSocket {
+                socket,
+                address,
+                is_listening: false,
+                has_callers: false,
+                has_ever_dropped_packets: true,
+            })
+        };
+        let sockets = sockets.into_iter().map(adopt).collect::<io::Result<_>>()?;
+        Ok(Self { sockets, state: None, turn: 0, range })
+    }
+
+    /// Further descriptors of the sockets.
+    pub(super) fn duplicate(&self) -> io::Result<Vec<Socket>> {
+        self.sockets.iter().map(|port| SockRef::from(&port.socket).try_clone()).collect()
+    }
+
+    pub(super) fn own_addresses(&self) -> OwnAddresses {
+        self.range.map_or_else(|| OwnAddresses::Port(self.addresses()), OwnAddresses::Names)
     }
 
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
@@ -132,11 +172,13 @@ impl ProxyListener {
     }
 
     /// `None` if no caller is queued.
-    pub(super) fn accept(&mut self) -> io::Result<Option<TcpStream>> {
+    pub(super) fn accept(&mut self) -> io::Result<Option<(TcpStream, CallerOrigin)>> {
         while self.has_callers() {
             self.turn = (self.turn + 1) % self.sockets.len();
-            if let Some(stream) = self.sockets[self.turn].accept()? {
-                return Ok(Some(stream));
+            if let Some((stream, address)) = self.sockets[self.turn].accept()? {
+                let dialled = self.range.and_then(|_| original_destination(&stream));
+                let is_foreign = self.range.is_some_and(|range| address.ip() != range.local_source());
+                return Ok(Some((stream, CallerOrigin { address, dialled, is_foreign })));
             }
         }
         Ok(None)
@@ -144,6 +186,11 @@ impl ProxyListener {
 
     pub(super) const fn state(&self) -> Option<PortAdmission> {
         self.state
+    }
+
+    /// Another process may have changed the sockets, so the next state has to be set in full.
+    pub(super) const fn forget_state(&mut self) {
+        self.state = None;
     }
 
     /// Refusing resets the callers that are still queued, so accept those first.
@@ -160,22 +207,30 @@ impl ProxyListener {
         self.sockets.is_empty()
     }
 
-    /// Frees the port.
-    pub(super) fn close(&mut self) {
-        // A successor waits only for the first address, so that one is freed last.
-        while self.sockets.pop().is_some() {}
+    /// Frees the port, unless another process has the sockets too.
+    pub(super) fn close(&mut self, registry: &Registry) {
+        // A restarted proxy waits only for the first address, so that one is freed last.
+        while let Some(mut port) = self.sockets.pop() {
+            // While another descriptor keeps the socket open, closing this one does not end its events.
+            registry.deregister(&mut port.socket).ok();
+        }
     }
+}
+
+/// A socket for callers, which does not listen yet.
+pub(super) fn bind_port(address: SocketAddr) -> io::Result<Socket> {
+    let socket = nonblocking_socket(address)?;
+    socket.set_reuse_address(true)?;
+    // Accepted sockets inherit these options.
+    prepare(&socket)?;
+    socket.set_tcp_keepalive(&CALLER_PROBES)?;
+    socket.bind(&address.into())?;
+    Ok(socket)
 }
 
 impl PortSocket {
     fn bind(address: SocketAddr) -> io::Result<Self> {
-        let socket = nonblocking_socket(address)?;
-        socket.set_reuse_address(true)?;
-        // Accepted sockets inherit these options.
-        prepare(&socket)?;
-        socket.set_tcp_keepalive(&CALLER_PROBES)?;
-        socket.bind(&address.into())?;
-        let socket = TcpListener::from_std(socket.into());
+        let socket = TcpListener::from_std(bind_port(address)?.into());
         if address.port() == 0 {
             // A socket that stops listening keeps only a port that it has asked for.
             let chosen = socket.local_addr()?;
@@ -185,14 +240,15 @@ impl PortSocket {
         Ok(Self { socket, address, is_listening: false, has_callers: false, has_ever_dropped_packets: false })
     }
 
-    fn accept(&mut self) -> io::Result<Option<TcpStream>> {
+    fn accept(&mut self) -> io::Result<Option<(TcpStream, SocketAddr)>> {
         if !self.has_callers {
             return Ok(None);
         }
-        let stream = match self.socket.accept() {
-            Ok((stream, _)) => stream,
+        let (stream, caller) = match self.socket.accept() {
+            Ok(accepted) => accepted,
             Err(error) if error.kind() == ErrorKind::ConnectionAborted => return Ok(None),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+            // During a reload, the other process may have stopped the listening.
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::InvalidInput) => {
                 self.has_callers = false;
                 return Ok(None);
             }
@@ -204,7 +260,7 @@ impl PortSocket {
             // A handshake that was in flight has inherited that setting.
             drop_packets(&stream, self.address.is_ipv6(), false).ok();
         }
-        Ok(Some(stream))
+        Ok(Some((stream, caller)))
     }
 
     fn set_state(&mut self, state: PortAdmission) -> io::Result<()> {
@@ -213,18 +269,16 @@ impl PortSocket {
         self.has_ever_dropped_packets |= is_closed;
         let socket = SockRef::from(&self.socket);
         if state != PortAdmission::Refusing {
-            if !self.is_listening {
-                // Open connections have the port too.
-                socket.set_reuse_address(true)?;
-                socket.listen(i32::from(u16::MAX))?;
-                self.is_listening = true;
-            }
+            // Open connections have the port too.
+            socket.set_reuse_address(true)?;
+            socket.listen(i32::from(u16::MAX))?;
+            self.is_listening = true;
             return Ok(());
         }
         // With this option, others may bind the port of a socket that does not listen.
         socket.set_reuse_address(false)?;
         // macOS cannot stop listening, so its callers are accepted, and reset after their wait.
-        if self.is_listening && socket.shutdown(Shutdown::Read).is_ok() {
+        if socket.shutdown(Shutdown::Read).is_ok() {
             (self.is_listening, self.has_callers) = (false, false);
         }
         Ok(())

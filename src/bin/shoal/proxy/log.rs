@@ -2,6 +2,7 @@
 
 use crate::console::output::Output;
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -11,30 +12,50 @@ const LINES_MAX: usize = 256;
 const FINISH_WITHIN: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone)]
-pub(super) struct ProxyLog(SyncSender<String>);
-
-pub(super) struct LogThread(oneshot::Receiver<()>);
-
-impl ProxyLog {
-    pub(super) fn start() -> io::Result<(Self, LogThread)> {
-        let ((sender, lines), (ended, end)) = (sync_channel::<String>(LINES_MAX), oneshot::channel());
-        std::thread::Builder::new().name("shoal-log".to_owned()).spawn(move || {
-            let (mut out, mut err) = (io::sink(), io::LineWriter::new(io::stderr()));
-            let mut output = Output::new(&mut out, &mut err);
-            lines.into_iter().for_each(|line| output.error(line));
-            ended.send(()).ok();
-        })?;
-        Ok((Self(sender), LogThread(end)))
-    }
-
-    pub(super) fn line(&self, line: String) {
-        self.0.try_send(line).ok();
-    }
+pub(super) struct ProxyLog {
+    entries: SyncSender<LogEntry>,
+    /// Stands before each line.
+    subject: Arc<str>,
 }
 
-impl LogThread {
-    /// Waits a moment for the last lines. Call this when every [`ProxyLog`] is dropped.
-    pub(super) async fn finish(self) {
-        tokio::time::timeout(FINISH_WITHIN, self.0).await.ok();
+#[derive(Debug)]
+enum LogEntry {
+    Line(String),
+    Flush(oneshot::Sender<()>),
+}
+
+impl ProxyLog {
+    pub(super) fn to_stderr() -> io::Result<Self> {
+        Self::start(|line| Output::new(&mut io::sink(), &mut io::LineWriter::new(io::stderr())).error(line))
+    }
+
+    pub(super) fn start(write: impl Fn(&str) + Send + 'static) -> io::Result<Self> {
+        let (entries, received) = sync_channel(LINES_MAX);
+        std::thread::Builder::new().name("shoal-log".to_owned()).spawn(move || {
+            for entry in received {
+                match entry {
+                    LogEntry::Line(line) => write(&line),
+                    LogEntry::Flush(done) => drop(done),
+                }
+            }
+        })?;
+        Ok(Self { entries, subject: "".into() })
+    }
+
+    /// The same log, for the lines about one name.
+    pub(super) fn about(&self, name: &str) -> Self {
+        Self { entries: self.entries.clone(), subject: format!("{name}: ").into() }
+    }
+
+    pub(super) fn line(&self, mut line: String) {
+        line.insert_str(0, &self.subject);
+        self.entries.try_send(LogEntry::Line(line)).ok();
+    }
+
+    /// Waits a moment for the last lines.
+    pub(super) async fn flush(&self) {
+        let (done, flushed) = oneshot::channel();
+        self.entries.try_send(LogEntry::Flush(done)).ok();
+        tokio::time::timeout(FINISH_WITHIN, flushed).await.ok();
     }
 }

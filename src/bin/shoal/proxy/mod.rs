@@ -1,17 +1,21 @@
-//! Forwards a local TCP port to one service, and resets the connections that can no longer work.
+//! Forwards TCP connections to services, and resets those that can no longer work.
 //!
 //! A program keeps its connection to a dead host for 15 minutes, whatever lookups say. The proxy sits in that connection, so it can
 //! make the program reconnect, as the server's crash would. It resets only on two pieces of evidence: the agent's verdict, and what
 //! the connection itself shows ([`rules`]). In every other respect it must do no worse than a direct connection, so it accepts only
 //! callers that it can deliver ([`outage`]).
 //!
+//! A proxy serves either one [`port`] or all [`names`]. A reload starts another [`process`] of it.
+//!
 //! | thread | does | in |
 //! |---|---|---|
-//! | the forwarder | everything about connections; it never waits | [`forwarder`], [`listener`], [`outage`], [`dial`], [`session`], [`link`], [`failover`] |
-//! | the caller's | everything that can wait: the agent, name servers, tests of instances | [`follower`], [`hangs`], [`flaws`], [`errands`] |
+//! | a forwarder for each service | everything about connections; it never waits | [`forwarder`], [`listener`], [`outage`], [`dial`], [`session`], [`link`], [`failover`] |
+//! | the main thread | everything that can wait: the agent, name servers, tests of instances | [`services`], [`follower`], [`hangs`], [`flaws`], [`errands`] |
 //! | the log | standard error, which can block | [`log`] |
 
+mod budget;
 mod caller;
+mod channel;
 mod destinations;
 mod dial;
 mod errands;
@@ -20,64 +24,33 @@ mod flaws;
 mod follower;
 mod forwarder;
 mod hangs;
+mod inputs;
+mod kernel;
 mod last_writer;
+mod leader;
 mod link;
 mod listener;
 mod log;
+mod names;
 mod outage;
 mod peers;
 mod placement;
+mod port;
+mod process;
 mod routes;
 mod rules;
+mod services;
 mod session;
 mod silence;
 mod sockets;
+mod store;
 mod transfer;
 
 pub(crate) use follower::{ProxiedService, ServiceFollower};
 pub(crate) use forwarder::ForwardingRules;
 pub(crate) use listener::{ListenAddress, ProxyListener};
-pub(crate) use placement::ConnectionPlacement;
-
-use crate::console::signals::signals_of;
-use forwarder::ForwarderInput;
-use log::ProxyLog;
-use nix::sys::signal::Signal;
-use std::io;
-use std::time::Duration;
-
-/// How long open connections may go on after SIGTERM.
-const STOP_WAIT_MAX: Duration = Duration::from_secs(5);
-
-/// Forwards until a signal ends the proxy. `on_start` is called once signals are handled.
-pub(crate) async fn run(
-    listener: ProxyListener,
-    mut follower: ServiceFollower,
-    rules: ForwardingRules,
-    on_start: impl FnOnce(),
-) -> io::Result<()> {
-    follower.listen_port = listener.addresses()[0].port();
-    let mut signals = signals_of(&[Signal::SIGINT, Signal::SIGTERM])?;
-    let (log, log_thread) = ProxyLog::start()?;
-    let (errands, requests) = tokio::sync::mpsc::unbounded_channel();
-    let (inputs, result) = forwarder::start(listener, follower.routes(), rules, errands, log.clone())?;
-    on_start();
-    let stop = async {
-        // An operator at a terminal does not want to wait, nor does one who repeats the signal.
-        let mut wait = STOP_WAIT_MAX;
-        while let Some(signal) = signals.recv().await {
-            inputs.send(ForwarderInput::Stop(if signal == Signal::SIGTERM { wait } else { Duration::ZERO }));
-            wait = Duration::ZERO;
-        }
-    };
-    let assist = async {
-        tokio::join!(stop, follower.follow(&inputs, log), errands::run(requests, &inputs));
-        std::future::pending().await
-    };
-    let result = tokio::select! {
-        result = result => result.unwrap_or_else(|_| Err(io::Error::other("the forwarding thread has failed"))),
-        never = assist => never,
-    };
-    log_thread.finish().await;
-    result
-}
+#[cfg(target_os = "linux")]
+pub(crate) use names::serve_names_of_guest;
+pub(crate) use names::{NameDomain, NameRange, NameSettings, NamesNetwork, reserve_name, serve_names};
+pub(crate) use port::serve_port;
+pub(crate) use process::ProxyProcess;

@@ -106,6 +106,12 @@ impl OutageWatch {
         });
     }
 
+    /// The previous process has found an outage, which lasts until an instance accepts.
+    pub(super) fn inherit_outage(&mut self, now: Instant) {
+        self.note_doubt();
+        self.since = Some(now);
+    }
+
     /// An instance has accepted a connection.
     pub(super) fn note_success(&mut self) {
         if self.search.take().is_some() {

@@ -2,14 +2,18 @@
 
 use super::flaws::{InstanceFlaw, flaws_of};
 use super::hangs::HungNodes;
+use serde::{Deserialize, Serialize};
 use shoal::client::{Balancer, Endpoint, RankedInstance};
-use shoal_types::{InstanceCause, Usability};
+use shoal_types::{
+    ConnectionPlacement, InstanceCause, PATIENCE_KEY, PLACEMENT_KEY, Usability, parse_patience,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Instances with the same address and port are one peer.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct PeerAddress {
     host: String,
     port: u16,
@@ -86,6 +90,11 @@ pub(super) struct ServiceRoutes {
     standings: BTreeMap<PeerAddress, PeerStanding>,
     flaws: BTreeMap<PeerAddress, InstanceFlaw>,
     pub(super) writer: WriterRole,
+    /// The named ports of the peers that have any.
+    named_ports: BTreeMap<PeerAddress, Vec<u16>>,
+    /// What the service's owner has set.
+    pub(super) placement: Option<ConnectionPlacement>,
+    pub(super) patience: Duration,
     /// For the log, if the balancer has no instance.
     pub(super) why_empty: String,
 }
@@ -99,6 +108,9 @@ impl ServiceRoutes {
             standings: BTreeMap::new(),
             flaws: BTreeMap::new(),
             writer: WriterRole::NotApplicable,
+            named_ports: BTreeMap::new(),
+            placement: None,
+            patience: Duration::ZERO,
             why_empty: "no lookup has succeeded yet".to_owned(),
         }
     }
@@ -136,8 +148,26 @@ impl ServiceRoutes {
         let balancer = self.balancer.with_instances(&ranked);
         let (mut candidates, mut addresses) = (balancer.endpoints_for_calls(), BTreeSet::new());
         candidates.retain(|endpoint| addresses.insert(PeerAddress::of(endpoint)));
+        let mut named_ports: BTreeMap<PeerAddress, Vec<u16>> = BTreeMap::new();
+        for ranked in selected.iter().filter(|ranked| !ranked.instance.service.ports.is_empty()) {
+            let ports = ranked.instance.service.ports.iter().map(|named| named.port);
+            named_ports.entry(PeerAddress::of_instance(ranked)).or_default().extend(ports);
+        }
+        let values_of = |key| selected.iter().filter_map(move |ranked| ranked.instance.service.meta.get(key));
+        let (placement, patience) = if selected.is_empty() {
+            // Only instances carry the options, and connections outlast them.
+            (self.placement, self.patience)
+        } else {
+            (
+                values_of(PLACEMENT_KEY).filter_map(|word| ConnectionPlacement::parse(word)).max(),
+                values_of(PATIENCE_KEY).filter_map(|text| parse_patience(text)).max().unwrap_or_default(),
+            )
+        };
         Self {
             balancer,
+            named_ports,
+            placement,
+            patience,
             candidates: candidates.into(),
             standings,
             flaws: flaws_of(selected, all),
@@ -155,6 +185,24 @@ impl ServiceRoutes {
     /// Gives a peer without an instance a standing. Returns whether that is news.
     pub(super) fn note_absent(&mut self, peer: PeerAddress, standing: PeerStanding) -> bool {
         self.standings.insert(peer, standing) != Some(standing)
+    }
+
+    /// The port that a caller has dialled if the instance has registered it, and otherwise the instance's default port.
+    pub(super) fn port_for(&self, endpoint: &Endpoint, dialled: Option<u16>) -> u16 {
+        let is_registered = |port: &u16| {
+            !self.named_ports.is_empty()
+                && self.named_ports.get(&PeerAddress::of(endpoint)).is_some_and(|ports| ports.contains(port))
+        };
+        dialled.filter(is_registered).unwrap_or(endpoint.port)
+    }
+
+    /// A port that the name selects wins over the dialled one.
+    pub(super) fn ignore_dialled_ports(&mut self) {
+        self.named_ports.clear();
+    }
+
+    pub(super) fn has_peers(&self) -> bool {
+        !self.standings.is_empty()
     }
 
     pub(super) fn flaw_of(&self, peer: &PeerAddress) -> Option<InstanceFlaw> {

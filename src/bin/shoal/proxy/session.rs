@@ -7,14 +7,17 @@
 //! work as they do directly. That also keeps new bytes out of the proxy's socket. The kernel would count the probes against them,
 //! and give up at once if this host's link is down.
 
+use super::dial::DialedServer;
 use super::errands::Errand;
-use super::link::ByteLink;
+use super::kernel::ConnectionDiag;
+use super::link::{ByteLink, LinkEnd};
 use super::listener::CALLER_PROBES;
-use super::peers::ProxyPeer;
+use super::peers::{ProxyPeer, ProxyPeers};
+use super::placement::LoadShare;
+use super::routes::ServiceRoutes;
 use super::silence::PeerSilence;
 use super::sockets::drop_packets;
 use shoal::host::os::probe_without_giving_up;
-use shoal::host::os::sock_diag::SocketDiag;
 use socket2::{SockRef, TcpKeepalive};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -58,6 +61,7 @@ pub(super) struct ProxySession {
     /// When a caller that was still sending had all of its server's last bytes.
     delivered_at: Option<Instant>,
     contact: CallerContact,
+    _load: LoadShare,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,16 +75,18 @@ enum CallerContact {
 
 impl ProxySession {
     pub(super) fn new(
-        link: ByteLink,
-        peer: Rc<ProxyPeer>,
-        addresses: (SocketAddr, SocketAddr),
+        caller: LinkEnd,
+        server: DialedServer,
+        peers: &mut ProxyPeers,
+        routes: &ServiceRoutes,
         now: Instant,
     ) -> Self {
         Self {
-            link,
-            peer,
+            link: ByteLink { caller, server: server.end },
+            _load: server.load,
+            peer: peers.share(server.endpoint, routes, now),
             silence: PeerSilence::default(),
-            addresses,
+            addresses: server.addresses,
             probed_after: None,
             sampled_at: now,
             stall: None,
@@ -91,7 +97,7 @@ impl ProxySession {
     }
 
     /// Updates the silence if that is due.
-    pub(super) fn watch_peer(&mut self, diag: Option<&SocketDiag>, now: Instant) {
+    pub(super) fn watch_peer(&mut self, diag: Option<&ConnectionDiag>, now: Instant) {
         let idle = if self.peer.may_be_dead(now) { ALERT_IDLE } else { CALM_IDLE };
         let (elapsed, server) = (now - self.sampled_at, &mut self.link.server);
         let is_due = match self.probed_after {
@@ -113,7 +119,7 @@ impl ProxySession {
         if probed_after != Some(idle) {
             probe_without_giving_up(&server.stream, idle).ok();
         }
-        let progress = diag.progress(self.addresses.0, self.addresses.1).ok().flatten().unwrap_or_default();
+        let progress = diag.server_progress(self.addresses).unwrap_or_default();
         self.silence.note(progress, elapsed);
         if self.silence.confirms_another() {
             self.peer.note_silence(now);
@@ -127,11 +133,10 @@ impl ProxySession {
     }
 
     /// Otherwise its acknowledgements are needed.
-    fn has_caller_got_everything(&self, diag: &SocketDiag) -> bool {
+    fn has_caller_got_everything(&self, diag: &ConnectionDiag) -> bool {
         let caller = &self.link.caller;
-        let progress =
-            || diag.progress(caller.stream.local_addr().ok()?, caller.stream.peer_addr().ok()?).ok()?;
-        !caller.has_backlog() && progress().is_some_and(|progress| progress.queued == 0)
+        !caller.has_backlog()
+            && diag.caller_progress(&caller.stream).is_some_and(|progress| progress.queued == 0)
     }
 
     pub(super) fn ignore_caller(&mut self, ignores: bool) {
@@ -157,10 +162,14 @@ impl ProxySession {
     }
 
     /// Whether the end that is left has all that the other has sent, or takes no more.
-    pub(super) fn is_drained(&mut self, diag: Option<&SocketDiag>, now: Instant) -> bool {
-        let (stream, backlog) = self.link.remainder();
-        let progress = || diag?.progress(stream.local_addr().ok()?, stream.peer_addr().ok()?).ok()?;
-        let progress = progress().unwrap_or_default();
+    pub(super) fn is_drained(&mut self, diag: Option<&ConnectionDiag>, now: Instant) -> bool {
+        let backlog = self.link.remainder();
+        let progress = match diag {
+            Some(diag) if self.link.server.is_broken => diag.caller_progress(&self.link.caller.stream),
+            Some(diag) => diag.server_progress(self.addresses),
+            None => None,
+        };
+        let progress = progress.unwrap_or_default();
         let undelivered = backlog.unwrap_or(0) + progress.queued as usize;
         if backlog.is_none() && undelivered == 0 {
             let is_uploading = self.link.server.is_broken && self.link.has_undeliverable_bytes();

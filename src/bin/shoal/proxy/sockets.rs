@@ -49,6 +49,11 @@ cfg_select! {
             Ok(nix::sys::socket::setsockopt(socket, options::LocalPortRange, &range)?)
         }
 
+        /// What the caller has dialled, before the kernel's address translation changed the port.
+        pub(super) fn original_destination(socket: &impl AsFd) -> Option<SocketAddr> {
+            socket2::SockRef::from(socket).original_dst_v4().ok()?.as_socket()
+        }
+
         /// Makes the kernel drop a socket's incoming packets without a response, by demanding the highest TTL (`IP_MINTTL`, ip(7)).
         /// A socket filter would need `CAP_NET_ADMIN`. Packets that were sent with a TTL of 255 still pass, and gVisor
         /// ignores the option.
@@ -64,6 +69,10 @@ cfg_select! {
     _ => {
         pub(super) fn limit_source_ports(_socket: &Socket, _ports: RangeInclusive<u16>) -> io::Result<()> {
             Err(io::ErrorKind::Unsupported.into())
+        }
+
+        pub(super) fn original_destination(_socket: &impl AsFd) -> Option<SocketAddr> {
+            None
         }
 
         pub(super) fn drop_packets(_socket: &impl AsFd, _is_ipv6: bool, _drops: bool) -> io::Result<()> {

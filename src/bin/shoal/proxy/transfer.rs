@@ -4,6 +4,7 @@
 //! between two calls. A pipe for each connection would hold the bytes for a slow reader, but cost two more descriptors.
 
 use mio::net::TcpStream;
+use std::cell::OnceCell;
 use std::io::{self, PipeReader, PipeWriter, Read as _};
 use std::os::fd::AsFd;
 
@@ -15,8 +16,8 @@ const SPLICED_FROM: usize = 32 << 10;
 #[derive(Debug)]
 pub(super) struct TransferSpace {
     pub(super) buffer: Box<[u8]>,
-    /// `None` where the kernel cannot splice.
-    pipe: Option<(PipeReader, PipeWriter)>,
+    /// `None` where the kernel cannot splice. It is opened for the first large read, because a user's pipes share a quota.
+    pipe: OnceCell<Option<(PipeReader, PipeWriter)>>,
     /// An event says whether a FIN has arrived with the bytes, so a short read shows that nothing is left.
     pub(super) trusts_short_reads: bool,
 }
@@ -26,14 +27,14 @@ impl TransferSpace {
     pub(super) fn new(is_linux: bool) -> Self {
         Self {
             buffer: vec![0; BUFFER_BYTES].into(),
-            pipe: if is_linux { open_pipe().ok() } else { None },
+            pipe: if is_linux { OnceCell::new() } else { OnceCell::from(None) },
             trusts_short_reads: is_linux,
         }
     }
 
     /// Whether to splice the bytes that follow a read of this size.
-    pub(super) const fn splices_after(&self, count: usize) -> bool {
-        self.pipe.is_some() && count >= SPLICED_FROM
+    pub(super) fn splices_after(&self, count: usize) -> bool {
+        count >= SPLICED_FROM && self.pipe.get_or_init(|| open_pipe().ok()).is_some()
     }
 
     /// Like a read, into the pipe. It stops before an urgent byte. Call [`Self::empty_pipe`] next.
@@ -50,8 +51,8 @@ impl TransferSpace {
         (written, rest.into())
     }
 
-    const fn pipe(&self) -> &(PipeReader, PipeWriter) {
-        self.pipe.as_ref().expect("bytes are spliced only if there is a pipe")
+    fn pipe(&self) -> &(PipeReader, PipeWriter) {
+        self.pipe.get().and_then(Option::as_ref).expect("bytes are spliced only if there is a pipe")
     }
 }
 

@@ -1,59 +1,75 @@
-//! `shoal proxy`: forwards a local TCP port to a service. [`crate::proxy`] does the work.
+//! `shoal proxy`: forwards the calls to names, or a local TCP port, to services. [`crate::proxy`] does the work.
+
+mod account;
+mod names;
 
 use super::Exit;
 use super::link::ClusterFlag;
-use super::support::args::{Common, duration_or_zero};
+use super::support::args::{Common, patience, placement};
 use super::support::service_name;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::proxy::{
-    ConnectionPlacement, ForwardingRules, ListenAddress, ProxiedService, ProxyListener, ServiceFollower,
+    ForwardingRules, ListenAddress, ProxiedService, ProxyListener, ProxyProcess, ServiceFollower, serve_port,
 };
-use clap::builder::{PossibleValuesParser, TypedValueParser};
+use names::NamesFlags;
 use shoal::client::{Client, Error, LookupPurpose, RankedInstance};
+use shoal_types::ConnectionPlacement;
 use std::io::ErrorKind;
 use std::time::Duration;
-
-const PATIENCE_MAX: Duration = Duration::from_hours(24);
 
 /// Flags of `shoal proxy`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Each new connection goes to an instance that lookups return. While no instance accepts one, callers\n\
+    override_usage = "shoal proxy --names [OPTIONS]\n       \
+    shoal proxy <NAME> --listen <[ADDRESS:]PORT> [OPTIONS]\n       \
+    shoal proxy <NAME> --hosts-line [--alias <NAME>]...",
+    group = clap::ArgGroup::new("mode").required(true).args(["listen", "names", "hosts_line"]),
+    after_help = "With --names, every program of this host can call SERVICE.virtual.consul on any port; see docs/names.md.\n\
+    Each new connection goes to an instance that lookups return. While no instance accepts one, callers\n\
     wait for 5s, and are refused after that. An open connection is reset if its server is dead, hangs or\n\
     fails its check and another instance accepts connections, or if the single writer changes, so that\n\
     the program reconnects; see docs/proxy.md.\n\
     After SIGTERM, open connections get 5s to end, and new ones are served for the first 2s of that.\n\
     Ctrl-C resets them at once.\n\
-    JSON fields: service, listen.\n\
-    Exit status 1: the port cannot be used, or the agent refuses the lookup."
+    SIGUSR2 switches to a newly installed program, and closes no connection.\n\
+    JSON fields: service, listen; with --names: domain, range, dns.\n\
+    Exit status 1: the port cannot be used, the host cannot have names, or the agent refuses the lookup."
 )]
 pub(crate) struct ProxyFlags {
     /// Name of the service
-    name: String,
+    #[arg(required_unless_present = "names", conflicts_with = "names")]
+    name: Option<String>,
 
     /// Port to listen at on 127.0.0.1 and ::1, or an IP address with a port
     #[arg(long, value_name = "[ADDRESS:]PORT", value_parser = ListenAddress::parse)]
-    listen: ListenAddress,
+    listen: Option<ListenAddress>,
 
     /// Only instances with this tag; repeat to require several tags
-    #[arg(long = "tag", value_name = "TAG")]
+    #[arg(long = "tag", value_name = "TAG", conflicts_with_all = ["names", "hosts_line"])]
     tags: Vec<String>,
 
     /// Forward to this named port, for instances with several ports [default: the instance's default port]
-    #[arg(long, value_name = "NAME", value_parser = port_name)]
+    #[arg(long, value_name = "NAME", value_parser = port_name, conflicts_with_all = ["names", "hosts_line"])]
     port: Option<String>,
 
-    /// Wait this much longer before resetting a connection to a server that is silent, hangs or fails its check, for long transactions
-    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = patience)]
-    patience: Duration,
+    /// Wait this much longer before resetting a connection to a server that is silent, hangs or fails its check, for long transactions [default: the service's patience, or 0s]
+    #[arg(long, value_name = "DURATION", value_parser = patience)]
+    patience: Option<Duration>,
 
-    /// Whether open connections stay together on one instance [default: together for instances on port 3306, 5432 or 6432, otherwise spread]
+    /// How to place connections that are open at the same time [default: the service's placement, or together for instances on port 3306, 5432 or 6432, otherwise spread]
     #[arg(long, value_name = "HOW", value_parser = placement())]
     placement: Option<ConnectionPlacement>,
 
     #[command(flatten)]
     elsewhere: ClusterFlag,
+
+    #[command(flatten)]
+    by_name: NamesFlags,
+
+    /// Set by a proxy that reloads
+    #[arg(long, hide = true)]
+    successor: bool,
 
     #[command(flatten)]
     common: Common,
@@ -66,26 +82,32 @@ fn port_name(text: &str) -> Result<String, &'static str> {
     Ok(text.to_owned())
 }
 
-fn placement() -> impl TypedValueParser<Value = ConnectionPlacement> {
-    PossibleValuesParser::new(["spread", "together"]).map(|word| {
-        if word == "spread" { ConnectionPlacement::Spread } else { ConnectionPlacement::Together }
-    })
-}
-
-fn patience(text: &str) -> Result<Duration, &'static str> {
-    let patience = duration_or_zero(text)?;
-    if patience > PATIENCE_MAX { Err("expected at most 24h") } else { Ok(patience) }
-}
-
-pub(super) async fn proxy(args: ProxyFlags, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
+pub(super) async fn proxy(mut args: ProxyFlags, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     shoal::host::os::set_program_name(c"shoal-proxy");
+    let process = ProxyProcess::begin(args.successor).await;
+    let process = process.map_err(|error| CliFailure::no(format!("cannot start: {error}")))?;
+    let rules = ForwardingRules { patience: args.patience, placement: args.placement };
+    match (args.name.take(), args.listen) {
+        (Some(name), Some(listen)) => forward_port(process, (name, listen), rules, args, output).await,
+        (Some(name), None) => names::print_hosts_line(&name, args.by_name, &args.common, output).await,
+        (None, _) => names::forward_names(process, args.by_name, rules, &args.common, output).await,
+    }
+}
+
+async fn forward_port(
+    process: ProxyProcess,
+    (name, listen): (String, ListenAddress),
+    rules: ForwardingRules,
+    args: ProxyFlags,
+    output: &mut Output<'_>,
+) -> Result<Exit, CliFailure> {
     let cluster = args.elsewhere.name().map(str::to_owned);
-    let service = ProxiedService { name: args.name, tags: args.tags, port: args.port, cluster };
+    let service = ProxiedService { name, tags: args.tags, port: args.port, cluster };
     let client = args.elsewhere.select(args.common.reader(output)?);
     let mut follower = ServiceFollower::new(
         client.with_purpose(LookupPurpose::Call),
         service.clone(),
-        args.listen.address.port(),
+        listen.address.port(),
     );
     let name = &service.name;
     match follower.start().await {
@@ -107,9 +129,12 @@ pub(super) async fn proxy(args: ProxyFlags, output: &mut Output<'_>) -> Result<E
         }
         None => output.note(format_args!("waiting for the agent to respond, so {name} has no instance yet")),
     }
-    let listener =
-        ProxyListener::bind(args.listen, |warning| output.note(warning)).await.map_err(CliFailure::no)?;
-    let address = listener.addresses()[0];
+    let listener = if process.is_successor() {
+        None
+    } else {
+        Some(ProxyListener::bind(listen, |warning| output.note(warning)).await.map_err(CliFailure::no)?)
+    };
+    let address = listener.as_ref().map_or(listen.address, |listener| listener.addresses()[0]);
     let on_start = || {
         // A proxy whose output nobody reads still forwards.
         if output.is_json() {
@@ -118,8 +143,7 @@ pub(super) async fn proxy(args: ProxyFlags, output: &mut Output<'_>) -> Result<E
         output.done(format_args!("forwarding {address} to {name}")).and_then(|()| output.flush()).ok();
         sd_notify::notify(&[sd_notify::NotifyState::Ready]).ok();
     };
-    let rules = ForwardingRules { patience: args.patience, placement: args.placement };
-    let stopped = crate::proxy::run(listener, follower, rules, on_start).await;
+    let stopped = serve_port(process, listener, follower, rules, on_start).await;
     stopped.map_err(|error| CliFailure::no(format!("cannot forward {address}: {error}")))?;
     Ok(Exit::Done)
 }

@@ -4,7 +4,7 @@
 //! it. A packet socket on the uplink receives what the host sends, and sends what the host receives.
 
 use super::{PREFIX_BITS, address_of, hardware_address_of};
-use crate::netlink::RouteSocket;
+use crate::netlink::{RouteSocket, VethEnd};
 use anyhow::Context as _;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
@@ -51,7 +51,9 @@ impl NetworkStack {
             configure_kernel()?;
             enter_new(CloneFlags::CLONE_NEWNET, "net")?;
             let routes = RouteSocket::open()?;
-            let created = routes.add_veth(UPLINK, INTERFACE, hardware_address_of(host), &stack.network);
+            let inner = VethEnd { name: INTERFACE, address: Some(hardware_address_of(host)), mtu: None };
+            let created =
+                routes.add_veth(VethEnd { name: UPLINK, address: None, mtu: None }, inner, &stack.network);
             created.context("cannot create a veth pair")?;
             routes.set_flags(UPLINK, InterfaceFlags::IFF_UP)?;
             let uplink = open_uplink().context("cannot open a packet socket")?;
@@ -102,7 +104,7 @@ fn enter_new(flag: CloneFlags, kind: &str) -> anyhow::Result<File> {
     Ok(File::open(format!("/proc/thread-self/ns/{kind}"))?)
 }
 
-fn on_new_thread<T: Send, E: Send + From<io::Error>>(
+pub(super) fn on_new_thread<T: Send, E: Send + From<io::Error>>(
     work: impl FnOnce() -> Result<T, E> + Send,
 ) -> Result<T, E> {
     std::thread::scope(|scope| {

@@ -1,0 +1,28 @@
+//! Stands in for `network` on systems other than Linux.
+
+use super::range::NameRange;
+use crate::proxy::store::SocketFactory;
+use anyhow::bail;
+use ipnet::Ipv4Net;
+
+const NEEDS_LINUX: &str = "names need Linux; use `shoal proxy SERVICE --listen PORT` here";
+
+pub(crate) enum NamesNetwork {}
+
+impl NamesNetwork {
+    pub(crate) fn create_on_host(_range: NameRange, _callers: &[Ipv4Net]) -> anyhow::Result<Self> {
+        bail!(NEEDS_LINUX)
+    }
+
+    pub(crate) fn remove() -> anyhow::Result<()> {
+        bail!(NEEDS_LINUX)
+    }
+
+    pub(super) const fn has_existed_before(&self) -> bool {
+        match *self {}
+    }
+
+    pub(super) fn into_factory(self) -> SocketFactory {
+        match self {}
+    }
+}

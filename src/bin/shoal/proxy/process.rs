@@ -1,0 +1,137 @@
+//! One process of a proxy, from its start to its exit: the [leader](super::leader), or one of its successors.
+
+use super::budget::ConnectionBudget;
+use super::channel::{LeaderMessage, ProcessChannel, ProxyHandover, ProxyOrder, SuccessorMessage};
+use super::forwarder::ForwardingRules;
+use super::leader::ProxyLeader;
+use super::log::ProxyLog;
+use super::services::{CHECK_EVERY, ProxyServices};
+use super::store::{SocketSource, SocketStore};
+use crate::console::signals::signals_of;
+use nix::sys::signal::Signal;
+use std::io;
+use std::os::fd::AsFd as _;
+use std::os::unix::net::UnixStream;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{MissedTickBehavior, interval};
+
+/// How long open connections may go on after SIGTERM.
+pub(super) const STOP_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Turns SIGTERM and SIGINT into the time that open connections still get.
+pub(super) struct StopSignals {
+    signals: mpsc::UnboundedReceiver<Signal>,
+    wait: Duration,
+}
+
+impl StopSignals {
+    pub(super) async fn next(&mut self) -> Duration {
+        // An operator at a terminal does not want to wait, nor does one who repeats the signal.
+        let is_term = self.signals.recv().await == Some(Signal::SIGTERM);
+        let wait = std::mem::take(&mut self.wait);
+        if is_term { wait } else { Duration::ZERO }
+    }
+}
+
+/// Create it first, because SIGUSR2 would end the process until then.
+pub(crate) struct ProxyProcess {
+    reloads: mpsc::UnboundedReceiver<Signal>,
+    /// `None` in the leader.
+    leader: Option<ProcessChannel>,
+    handover: ProxyHandover,
+    store: Option<Arc<SocketStore>>,
+}
+
+impl ProxyProcess {
+    pub(crate) async fn begin(is_successor: bool) -> io::Result<Self> {
+        let reloads = signals_of(&[Signal::SIGUSR2])?;
+        if !is_successor {
+            return Ok(Self { reloads, leader: None, handover: ProxyHandover::new(), store: None });
+        }
+        let mut leader = ProcessChannel::new(io::stdin().as_fd().try_clone_to_owned()?.into())?;
+        let Some(LeaderMessage::TakeOver(handover)) = leader.receive().await else {
+            return Err(io::Error::other("only a running proxy can start a successor"));
+        };
+        Ok(Self { reloads, leader: Some(leader), handover: serde_json::from_value(handover)?, store: None })
+    }
+
+    pub(crate) const fn is_successor(&self) -> bool {
+        self.leader.is_some()
+    }
+
+    /// The leader passes its store, and a successor none.
+    pub(super) fn sockets(&mut self, store: Option<Arc<SocketStore>>) -> io::Result<SocketSource> {
+        self.store.clone_from(&store);
+        Ok(match store {
+            Some(store) => SocketSource::Own(store),
+            None => SocketSource::Leader(UnixStream::from(io::stdout().as_fd().try_clone_to_owned()?)),
+        })
+    }
+
+    pub(super) fn services(
+        &mut self,
+        rules: ForwardingRules,
+        has_several: bool,
+    ) -> io::Result<ProxyServices> {
+        let handover = std::mem::take(&mut self.handover);
+        Ok(ProxyServices::new(rules, ConnectionBudget::new(has_several)?, handover, ProxyLog::to_stderr()?))
+    }
+
+    /// Runs until the proxy stops, or this process has retired and has nothing left to do. Call this when callers are accepted.
+    /// `work` ends with the last forwarder. The leader calls `on_start` once it handles signals.
+    pub(super) async fn run(
+        self,
+        services: &ProxyServices,
+        work: impl Future<Output = io::Result<()>>,
+        on_start: impl FnOnce(),
+    ) -> io::Result<()> {
+        let stops =
+            StopSignals { signals: signals_of(&[Signal::SIGINT, Signal::SIGTERM])?, wait: STOP_WAIT_MAX };
+        let work = async {
+            work.await?;
+            services.finish_errands().await;
+            Ok(())
+        };
+        let result = match self.leader {
+            Some(leader) => follow_leader(leader, services, work, stops).await,
+            None => {
+                on_start();
+                let store = self.store.expect("the leader has got its sockets from its store");
+                ProxyLeader::run(services, store, work, (stops, self.reloads)).await
+            }
+        };
+        services.log.flush().await;
+        result
+    }
+}
+
+async fn follow_leader(
+    mut leader: ProcessChannel,
+    services: &ProxyServices,
+    work: impl Future<Output = io::Result<()>>,
+    mut stops: StopSignals,
+) -> io::Result<()> {
+    leader.send(&SuccessorMessage::Serving { version: shoal::VERSION.to_owned() }).await;
+    let (mut work, mut checks) = (pin!(work), interval(CHECK_EVERY));
+    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            result = &mut work => return result,
+            wait = stops.next() => services.order(ProxyOrder::Stop(wait)),
+            _ = checks.tick() => {
+                services.check()?;
+                leader.send(&SuccessorMessage::Alive).await;
+            }
+            message = leader.receive() => match message {
+                Some(LeaderMessage::Order(order)) => services.order(order),
+                Some(LeaderMessage::Describe) => leader.send(&SuccessorMessage::Described(services.describe().await)).await,
+                Some(LeaderMessage::TakeOver(_)) => {}
+                // The proxy that replaces it needs the ports.
+                None => return Err(io::Error::other("the proxy's first process has ended")),
+            },
+        }
+    }
+}
