@@ -28,9 +28,9 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("server_state", &[]),
     ("registrar", &["console", "server_state"]),
     ("doctor", &["console"]),
-    ("proxy", &["console", "server_state"]),
+    ("proxy", &["console", "netlink", "server_state"]),
     ("cli", &["console", "proxy", "registrar", "consul_config", "doctor", "screen"]),
-    ("sandbox", &["console", "guests", "netlink"]),
+    ("sandbox", &["console", "guests", "netlink", "proxy"]),
     ("demo", &["guests", "screen"]),
 ];
 
@@ -81,7 +81,7 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("foca", &["core/members/swim/adapter/"]),
     ("bincode", &["wire/codec.rs"]),
     ("axum", &["serve/api/", "agent/", "sandbox/", "main.rs"]),
-    ("domain", &["serve/dns/"]),
+    ("domain", &["serve/dns/", "proxy/names/dns.rs"]),
     (
         "clap",
         &[

@@ -462,6 +462,12 @@ impl AgentConfig {
     pub(super) fn templates(&self) -> &[RenderPlan] {
         &self.templates
     }
+    /// The domain of the agent's DNS names.
+    #[doc(hidden)]
+    pub fn dns_domain(&self) -> &str {
+        self.dns.options.zone.as_str()
+    }
+
     /// Warnings and problems that do not prevent the agent from starting.
     pub fn remarks(&self) -> &[Remark] {
         &self.remarks

@@ -5,9 +5,10 @@ use super::args::{HostSpec, SandboxArgs};
 use super::directory::{HostDescription, KEY_FILE};
 use super::environment::HostVariables;
 use super::faults::{NetworkFaults, UplinkFaults};
-use super::isolation::{self, IsolatedNetwork, NetworkStack};
+use super::isolation::{self, GuestNames, IsolatedNetwork, NetworkStack};
 use super::timeline::SandboxTimeline;
 use crate::guests::GuestAgent;
+use crate::proxy::NameDomain;
 use anyhow::{Context as _, bail};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -54,6 +55,8 @@ pub(super) struct SandboxHost {
     /// After the first start, these have the gossip port that the kernel has chosen.
     args: AgentArgs,
     agent: Option<GuestAgent>,
+    /// The proxy of an isolated host, and the domain of its names.
+    names: (Option<GuestNames>, NameDomain),
     /// Records the agent's lookups.
     follower: JoinSet<()>,
     pub(super) power: PowerState,
@@ -118,6 +121,7 @@ impl SandboxHost {
     async fn kill_everything(&mut self) {
         // Otherwise one process could notice the end of another, and deregister it.
         self.tell_applications(PowerState::Frozen).await;
+        self.names.0 = None;
         self.kill_agent().await;
         self.tell_applications(PowerState::Off).await;
     }
@@ -189,12 +193,21 @@ impl SandboxCluster {
             ("SANDBOX_DNS", dns.to_string()),
             ("SANDBOX_DISK", disk),
         ];
-        let own = own.map(|(variable, value)| (variable.to_owned(), value)).into();
+        let mut own = BTreeMap::from(own.map(|(variable, value)| (variable.to_owned(), value)));
+        let domain = NameDomain::parse(config.dns_domain()).map_err(anyhow::Error::msg)?;
+        match self.isolated.as_ref().map(|network| &network.lack_of_names) {
+            Some(None) => drop(own.insert("SANDBOX_NAMES".to_owned(), format!("virtual.{domain}"))),
+            Some(Some(why)) => {
+                self.notes.insert(format!("the hosts have no names under .virtual.{domain}: {why:#}"));
+            }
+            None => {}
+        }
         let env = HostVariables::new(own, &flags.env)?.expand()?;
         self.hosts.push(SandboxHost {
             boot: GuestHost::boot(&name, &env),
             args,
             agent: None,
+            names: (None, domain),
             follower: JoinSet::new(),
             power: PowerState::Off,
             has_rebooted: false,
@@ -235,6 +248,7 @@ impl SandboxCluster {
                     network.power_on(number)?;
                 }
                 self.set_power(number, PowerState::On);
+                self.start_names(number).await?;
                 self.start_agent(number).await?;
             }
             (HostFault::Freeze, _) => self.set_power(number, PowerState::Frozen).suspend().await,
@@ -309,6 +323,17 @@ impl SandboxCluster {
         self.change_faults(|faults| faults.hosts[number].is_silent = is_silent);
         self.hosts[number].power = power;
         &mut self.hosts[number]
+    }
+
+    async fn start_names(&mut self, number: usize) -> anyhow::Result<()> {
+        let directory = self.isolated.as_ref().and_then(|network| network.names_directory(number));
+        let Some((stack, directory)) = self.stack(number).zip(directory) else { return Ok(()) };
+        let (host, timeline) = (&mut self.hosts[number], self.timeline.clone());
+        let socket = host.args.socket.as_ref().expect("every host has a socket");
+        let (client, name) = (Client::connect(socket)?.with_purpose(LookupPurpose::Call), host.boot.name);
+        let log = move |line: &str| timeline.record(name, &format!("proxy: {line}"));
+        host.names.0 = Some(GuestNames::start(stack, (directory, host.names.1.clone()), client, log).await?);
+        Ok(())
     }
 
     async fn start_agent(&mut self, number: usize) -> anyhow::Result<()> {

@@ -18,6 +18,7 @@
 //! A host that sends at full speed can lose frames of its other connections. That is rare if `net.core.rmem_max` is 4 MiB or more.
 
 mod fabric;
+mod names;
 mod namespaces;
 mod relay;
 mod remedies;
@@ -25,6 +26,7 @@ mod stack;
 mod switch;
 mod traffic;
 
+pub(super) use names::GuestNames;
 pub(super) use namespaces::SandboxNamespaces;
 pub(super) use stack::NetworkStack;
 
@@ -37,7 +39,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -65,6 +67,8 @@ pub(super) struct IsolatedNetwork {
     hosts: Vec<IsolatedHost>,
     /// The ports of the outer loopback that the hosts can reach.
     exposed: BTreeSet<u16>,
+    /// Why the hosts have no names under `.virtual.consul`.
+    pub(super) lack_of_names: Option<anyhow::Error>,
 }
 
 struct IsolatedHost {
@@ -80,7 +84,7 @@ impl IsolatedNetwork {
     /// The process must still have a single thread. All hosts begin powered off.
     pub(super) fn create(directory: &Path, names: &[&str]) -> anyhow::Result<Self> {
         let namespaces = SandboxNamespaces::of(directory);
-        namespaces.create(names).map_err(remedies::explain)?;
+        let lack_of_names = namespaces.create(names).map_err(remedies::explain)?;
         shoal::host::os::use_networks_of_threads();
         // A relayed connection takes two descriptors, and the agents share the limit.
         let (_, limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
@@ -92,12 +96,23 @@ impl IsolatedNetwork {
             outward: Vec::new(),
         };
         let hosts = names.iter().map(host).collect();
-        Ok(Self { namespaces, fabric: NetworkFabric::start()?, hosts, exposed: BTreeSet::new() })
+        Ok(Self {
+            namespaces,
+            fabric: NetworkFabric::start()?,
+            hosts,
+            exposed: BTreeSet::new(),
+            lack_of_names,
+        })
     }
 
     /// `None` while the host is off.
     pub(super) fn stack(&self, number: usize) -> Option<Arc<NetworkStack>> {
         self.hosts[number].stack.borrow().clone()
+    }
+
+    /// Where a host keeps the table of its names. `None` if hosts have none.
+    pub(super) fn names_directory(&self, number: usize) -> Option<PathBuf> {
+        self.lack_of_names.is_none().then(|| self.namespaces.names_directory(&self.hosts[number].name))
     }
 
     pub(super) fn power_on(&mut self, number: usize) -> anyhow::Result<()> {

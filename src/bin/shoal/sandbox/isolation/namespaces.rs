@@ -7,6 +7,7 @@
 //! | `user` | a link to the user namespace, if the sandbox needed one |
 //! | `HOST.net`, `HOST.ipc` | links to that host's network and IPC namespaces |
 //! | `resolv.conf`, `nsswitch.conf`, `hosts`, `HOST.hostname` | what a host finds in `/etc` |
+//! | `HOST.names` | the table of its proxy |
 //! | `HOST.shm` | its `/dev/shm`, which a killed server leaves files in |
 
 use super::address_of;
@@ -37,14 +38,24 @@ impl SandboxNamespaces {
     }
 
     /// Gives this process the right to create networks, and the hosts' resolver, which its agents use for health checks.
-    pub(super) fn create(&self, hosts: &[&str]) -> anyhow::Result<()> {
+    /// Returns why the hosts can have no names, if that is so.
+    pub(super) fn create(&self, hosts: &[&str]) -> anyhow::Result<Option<anyhow::Error>> {
         self.write_files(hosts).with_context(|| format!("cannot write to {}", self.0.display()))?;
         // A user namespace can map only one user, so in it nginx and HAProxy cannot drop root's privileges.
         if !capabilities(None)?.effective.contains(NEEDED) {
             create_user_namespace().context("cannot create a user namespace")?;
             symlink(format!("/proc/{}/ns/user", std::process::id()), self.0.join("user"))?;
         }
-        self.replace_resolver(None)
+        let name_server = super::names::try_out();
+        if let Ok(address) = name_server {
+            fs::write(self.0.join("resolv.conf"), format!("nameserver {address}\n"))?;
+        }
+        self.replace_resolver(None)?;
+        Ok(name_server.err())
+    }
+
+    pub(super) fn names_directory(&self, host: &str) -> PathBuf {
+        self.0.join(format!("{host}.names"))
     }
 
     /// Tells wrappers where a host's network is.
