@@ -64,15 +64,15 @@ pub(crate) struct ProxyFlags {
     #[command(flatten)]
     elsewhere: ClusterFlag,
 
-    #[command(flatten)]
-    by_name: NamesFlags,
-
     /// Set by a proxy that reloads
     #[arg(long, hide = true)]
     successor: bool,
 
     #[command(flatten)]
     common: Common,
+
+    #[command(flatten)]
+    by_name: NamesFlags,
 }
 
 fn port_name(text: &str) -> Result<String, &'static str> {
