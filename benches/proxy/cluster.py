@@ -1,7 +1,7 @@
 """The hosts, servers, forwarders and callers of one trial.
 
-Every library runs three times on the host `app`: directly by DNS name, through HAProxy, and through `shoal proxy`. All
-connect to the servers on `victim`, because an equal replacement is registered only afterwards.
+Every library runs four times on the host `app`: directly by DNS name, through HAProxy, and through both kinds of
+`shoal proxy`. All connect to the servers on `victim`, because an equal replacement is registered only afterwards.
 """
 
 import re
@@ -43,15 +43,17 @@ class Route(Enum):
 
     DIRECT = "directly"
     HAPROXY = "HAProxy"
-    PROXY = "`shoal proxy`"
+    PROXY = "`--listen`"
+    NAMES = "by name"
 
     def host(self, service: str) -> str:
         """The host that the library dials."""
-        return f"{service}.service.consul" if self is Route.DIRECT else "127.0.0.1"
+        names = {Route.DIRECT: f"{service}.service.consul", Route.NAMES: f"{service}.virtual.consul"}
+        return names.get(self, "127.0.0.1")
 
     def port(self, service: str) -> int:
-        """The port that the library dials."""
-        return PORTS[service] + {Route.DIRECT: 0, Route.HAPROXY: 10000, Route.PROXY: 20000}[self]
+        """The port that the library dials. A name takes any port, and this one tells its connections apart."""
+        return PORTS[service] + {Route.DIRECT: 0, Route.HAPROXY: 10000, Route.PROXY: 20000, Route.NAMES: 21000}[self]
 
     def target(self, library: Library) -> str:
         """The caller's argument for a library on this route."""
@@ -79,7 +81,9 @@ class Cluster:
         self.app = self.hosts["app"]
         self.victim = self.hosts["victim"]
         self._replacement = self.hosts.get("spare", self.app)
+        (sandbox.home / "agent.toml").write_text('socket_mode = "0666"\n')
         flags = ["--bind=eth0", "--allow-plaintext", f"--join={self.app.address}", "--dns=127.0.0.1:53"]
+        flags.append(f"--config={sandbox.home}/agent.toml")
         self.agents = {name: Agent(host, *flags) for name, host in self.hosts.items()}
         self._callers: list[Process] = []
         self._forwarders: list[Process] = []
@@ -95,6 +99,7 @@ class Cluster:
             poll_equal("live members", agent.members, set(self.hosts))
         self._register(self.victim, instances=1)
         self._start_forwarders()
+        self._start_names()
         self._start_callers()
         self._register(self._replacement, instances=2)
         time.sleep(SETTLE_S)
@@ -137,6 +142,15 @@ class Cluster:
         (self.app.home / "haproxy.cfg").write_text(configuration)
         self._forwarders.append(self.app.spawn("haproxy", self._installation.haproxy, "-db", "-f", "haproxy.cfg"))
         _wait_for_ports(self.app, {route.port(name) for route in (Route.HAPROXY, Route.PROXY) for name in PORTS})
+
+    def _start_names(self) -> None:
+        flags = ["--user=nobody", f"--data-dir={self.app.home}/names"]
+        proxy = self.app.spawn("proxy-names", "shoal", "proxy", "--names", *flags)
+        proxy.wait_until("the proxy serves names", lambda: "forwarding" in proxy.log.read_text())
+        self._forwarders.append(proxy)
+        lines = [self.app.run("shoal", "proxy", service, "--hosts-line", *flags) for service in PORTS]
+        (self.app.home / "hosts").write_text("\n".join(["127.0.0.1 localhost", *lines, ""]))
+        self.app.sandbox.run("mount", "--bind", self.app.home / "hosts", "/etc/hosts")
 
     def _start_callers(self) -> None:
         for language, command in self._installation.callers.items():

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Measures what faults do to ten client libraries with their defaults, and prints tables for docs/internals/results.md.
 
-Each trial gets a new cluster, in which the libraries meet the same fault directly, through HAProxy and through
-`shoal proxy`. An outage is the longest time that one worker goes without a successful request, so a pool cannot hide a
-stuck request behind its other connections. It needs root for the system tests' harness.
+Each trial gets a new cluster, in which the libraries meet the same fault directly, through HAProxy, through
+`shoal proxy --listen` and by name. An outage is the longest time that one worker goes without a successful request, so
+a pool cannot hide a stuck request behind its other connections. It needs root for the system tests' harness.
 """
 
 import argparse
