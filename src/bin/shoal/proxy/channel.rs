@@ -28,7 +28,8 @@ pub(super) enum ProxyOrder {
 pub(super) struct InheritedService {
     /// The successor must not take over before its own lookup has succeeded, or it would begin with an outage.
     pub(super) has_instances: bool,
-    pub(super) is_down: bool,
+    /// How long its outage has lasted.
+    pub(super) down_for: Option<Duration>,
     /// The instance on which connections are kept together.
     pub(super) kept: Option<PeerAddress>,
 }
@@ -42,6 +43,8 @@ pub(super) enum LeaderMessage {
     TakeOver(serde_json::Value),
     Order(ProxyOrder),
     Describe,
+    /// No earlier process has a connection any longer.
+    Alone,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use super::outage::{InstanceTestResult, OutageWatch};
 use super::placement::ConnectionPlacer;
 use super::routes::{ServiceRoutes, WriterRole};
 use shoal::client::Endpoint;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,9 @@ const WRITER_KNOWN_FOR: Duration = Duration::from_secs(5);
 /// For how long new connections share one lookup of a name.
 const ADDRESSES_FRESH_FOR: Duration = Duration::from_secs(1);
 
+/// An instance has no more named ports.
+const USED_PORTS_MAX: usize = 64;
+
 /// What all new connections choose by.
 #[derive(Debug)]
 pub(super) struct Destinations {
@@ -25,6 +28,8 @@ pub(super) struct Destinations {
     pub(super) placer: ConnectionPlacer,
     pub(super) outage: OutageWatch,
     pub(super) addresses: InstanceAddresses,
+    /// The ports other than an instance's default one that callers have used. The service is up while any of them accepts.
+    used_ports: BTreeSet<u16>,
     errands: ErrandSender,
 }
 
@@ -37,7 +42,15 @@ impl Destinations {
         now: Instant,
     ) -> Self {
         let addresses = InstanceAddresses { own, names: BTreeMap::new(), errands: errands.clone() };
-        Self { routes, agent_heard: now, placer, outage: OutageWatch::default(), addresses, errands }
+        Self {
+            routes,
+            agent_heard: now,
+            placer,
+            outage: OutageWatch::default(),
+            used_ports: BTreeSet::new(),
+            addresses,
+            errands,
+        }
     }
 
     /// `None` unless the service has a single writer.
@@ -57,6 +70,15 @@ impl Destinations {
         self.placer.choose(tried, &self.routes)
     }
 
+    /// The port of an instance for a caller that has dialled this one.
+    pub(super) fn port_for(&mut self, endpoint: &Endpoint, dialled: Option<u16>) -> u16 {
+        let port = self.routes.port_for(endpoint, dialled);
+        if port != endpoint.port && self.used_ports.len() < USED_PORTS_MAX {
+            self.used_ports.insert(port);
+        }
+        port
+    }
+
     /// Why there is no instance to choose.
     pub(super) fn why_empty(&self, now: Instant) -> &str {
         if self.lacks_agent(now) {
@@ -74,10 +96,13 @@ impl Destinations {
         }
         self.outage.advance(now, |number, endpoint| {
             let addresses = self.addresses.of(endpoint, now)?;
-            Some(
+            Some(addresses.map(|mut addresses| {
+                let is_its_own = |port: &&u16| self.routes.port_for(endpoint, Some(**port)) == **port;
+                let ip = addresses[0].ip();
                 addresses
-                    .map(|addresses| drop(self.errands.send(Errand::TestInstance { number, addresses }))),
-            )
+                    .extend(self.used_ports.iter().filter(is_its_own).map(|port| SocketAddr::new(ip, *port)));
+                self.errands.send(Errand::TestInstance { number, addresses }).ok();
+            }))
         });
     }
 

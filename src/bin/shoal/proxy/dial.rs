@@ -229,9 +229,7 @@ impl PendingDial {
             self.failure = Some(format!("{endpoint} may trust local callers, and {caller} is not one"));
             return true;
         }
-        target.set_port(
-            to.routes.port_for(&endpoint, self.caller.origin.dialled.map(|dialled| dialled.port())),
-        );
+        target.set_port(to.port_for(&endpoint, self.caller.origin.dialled.map(|dialled| dialled.port())));
         // The kernel repeats a SYN itself.
         if self.pending().any(|attempt| attempt.target == target) {
             return true;

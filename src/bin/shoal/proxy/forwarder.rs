@@ -124,7 +124,7 @@ pub(super) fn start(
         waker: Arc::new(Waker::new(poll.registry(), INPUTS)?),
         turns: TurnCounter::default(),
     };
-    let is_down = plan.routes.candidates.is_empty() || plan.inherited.is_down;
+    let is_down = plan.routes.candidates.is_empty() || plan.inherited.down_for.is_some();
     let state = if is_down { PortAdmission::Waiting } else { PortAdmission::Open };
     plan.listener.set_state(state).map_err(io::Error::other)?;
     plan.listener.register(poll.registry(), LISTENER)?;
@@ -151,9 +151,9 @@ impl Forwarder {
         let placer = ConnectionPlacer::new(rules.placement, inherited.kept.as_ref(), &routes);
         let mut destinations =
             Destinations::new(routes, placer, listener.own_addresses(), errands.clone(), now);
-        if inherited.is_down {
+        if let Some(down_for) = inherited.down_for {
             destinations.watch_for_outage(now);
-            destinations.outage.inherit_outage(now);
+            destinations.outage.inherit_outage(now - down_for.min(OUTAGE_WAIT));
         }
         Self {
             poll,
@@ -478,6 +478,7 @@ impl Forwarder {
                     self.stop = Some(StopDeadlines { port, connections });
                 }
             }
+            ForwarderInput::Alone => self.destinations.placer.end_inheritance(),
             ForwarderInput::RetireIfIdle(respond) => {
                 if self.connections.is_empty() {
                     self.listener.close(self.poll.registry());
@@ -489,7 +490,7 @@ impl Forwarder {
                 let to = &self.destinations;
                 let service = InheritedService {
                     has_instances: !to.routes.candidates.is_empty(),
-                    is_down: to.outage.since().is_some(),
+                    down_for: to.outage.since().map(|since| now - since),
                     kept: to
                         .placer
                         .kept_address()

@@ -26,6 +26,8 @@ pub(super) enum ForwarderInput {
         peer_answer: PeerAnswer,
     },
     Order(ProxyOrder),
+    /// No earlier process has a connection any longer.
+    Alone,
     /// Ends the forwarder if it has no connection. The response says whether it ends.
     RetireIfIdle(oneshot::Sender<bool>),
     Describe(oneshot::Sender<InheritedService>),

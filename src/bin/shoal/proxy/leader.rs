@@ -89,7 +89,13 @@ impl<'a> ProxyLeader<'a> {
         {
             sd_notify::notify(&[NotifyState::WatchdogUsec(micros)]).ok();
         }
+        // The last successor that was told that it is alone.
+        let mut announced = None;
         while is_working || !leader.successors.is_empty() {
+            if !is_working && leader.successors.len() == 1 && announced != leader.serving {
+                announced = leader.serving;
+                announced.into_iter().for_each(|id| leader.send(id, LeaderMessage::Alone));
+            }
             let deadline = leader.kill_at.or(leader.reload.map(|reload| reload.deadline));
             tokio::select! {
                 result = &mut work, if is_working => {
@@ -229,10 +235,15 @@ impl<'a> ProxyLeader<'a> {
         }
     }
 
-    fn give_up_reload(&mut self, why: &str) {
+    /// Kills the successor that is starting. It may have the listeners, but reads no message yet.
+    fn abandon_reload(&mut self) {
         if let Some(id) = self.reload.take().and_then(|reload| reload.successor) {
             self.successors.remove(&id);
         }
+    }
+
+    fn give_up_reload(&mut self, why: &str) {
+        self.abandon_reload();
         self.order(self.serving, ProxyOrder::Lead);
         self.report(format!("cannot reload, so the previous process keeps serving: {why}"));
     }
@@ -245,7 +256,7 @@ impl<'a> ProxyLeader<'a> {
     fn stop(&mut self, wait: Duration) {
         let kill_at = Instant::now() + wait + KILL_AFTER;
         self.kill_at = Some(self.kill_at.map_or(kill_at, |earlier| earlier.min(kill_at)));
-        self.reload = None;
+        self.abandon_reload();
         self.store.close();
         self.order(None, ProxyOrder::Stop(wait));
         self.successors.keys().for_each(|id| self.order(Some(*id), ProxyOrder::Stop(wait)));

@@ -107,9 +107,9 @@ impl OutageWatch {
     }
 
     /// The previous process has found an outage, which lasts until an instance accepts.
-    pub(super) fn inherit_outage(&mut self, now: Instant) {
+    pub(super) fn inherit_outage(&mut self, since: Instant) {
         self.note_doubt();
-        self.since = Some(now);
+        self.since = Some(since);
     }
 
     /// An instance has accepted a connection.

@@ -98,6 +98,10 @@ impl ConnectionPlacer {
         self.is_inherited
     }
 
+    pub(super) const fn end_inheritance(&mut self) {
+        self.is_inherited = false;
+    }
+
     /// Lets go of an instance that has stopped answering.
     pub(super) fn release(&mut self, peer: &PeerAddress) {
         self.kept.take_if(|kept| PeerAddress::of(kept) == *peer);

@@ -128,6 +128,7 @@ async fn follow_leader(
             message = leader.receive() => match message {
                 Some(LeaderMessage::Order(order)) => services.order(order),
                 Some(LeaderMessage::Describe) => leader.send(&SuccessorMessage::Described(services.describe().await)).await,
+                Some(LeaderMessage::Alone) => services.note_alone(),
                 Some(LeaderMessage::TakeOver(_)) => {}
                 // The proxy that replaces it needs the ports.
                 None => return Err(io::Error::other("the proxy's first process has ended")),

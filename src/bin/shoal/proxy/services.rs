@@ -11,12 +11,12 @@ use super::listener::ProxyListener;
 use super::log::ProxyLog;
 use futures_util::future::join_all;
 use shoal::host::os::sock_diag::SocketDiag;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::task::TaskTracker;
 
 /// How often a process checks its forwarders, and proves that it lives.
@@ -46,6 +46,7 @@ pub(super) struct ProxyServices {
     running: RefCell<BTreeMap<String, RunningService>>,
     /// The latest order. None follows a stop, and only a stop follows the order to retire.
     order: watch::Sender<ProxyOrder>,
+    stop_deadline: Cell<Option<Instant>>,
     inherited: RefCell<ProxyHandover>,
     rules: ForwardingRules,
     budget: ConnectionBudget,
@@ -64,6 +65,7 @@ impl ProxyServices {
         let (order, inherited) = (watch::Sender::new(ProxyOrder::Lead), RefCell::new(inherited));
         Self {
             running: RefCell::default(),
+            stop_deadline: Cell::new(None),
             order,
             inherited,
             rules,
@@ -115,6 +117,11 @@ impl ProxyServices {
     }
 
     pub(super) fn order(&self, order: ProxyOrder) {
+        if let ProxyOrder::Stop(wait) = order {
+            let deadline = Instant::now() + wait;
+            self.stop_deadline
+                .update(|earlier| Some(earlier.map_or(deadline, |earlier| earlier.min(deadline))));
+        }
         if self.is_serving() || matches!(order, ProxyOrder::Stop(_)) {
             self.order.send_replace(order);
             self.running
@@ -122,6 +129,21 @@ impl ProxyServices {
                 .values()
                 .for_each(|service| service.inputs.send(ForwarderInput::Order(order)));
         }
+    }
+
+    /// No earlier process has a connection any longer.
+    pub(super) fn note_alone(&self) {
+        self.running.borrow().values().for_each(|service| service.inputs.send(ForwarderInput::Alone));
+    }
+
+    /// Whether a successor has the listeners.
+    pub(super) fn is_retired(&self) -> bool {
+        *self.order.borrow() == ProxyOrder::Retire
+    }
+
+    /// When the time for open connections ends, if the proxy stops.
+    pub(super) const fn stop_deadline(&self) -> Option<Instant> {
+        self.stop_deadline.get()
     }
 
     pub(super) fn orders(&self) -> watch::Receiver<ProxyOrder> {

@@ -81,12 +81,12 @@ pub(super) async fn forward_names(
             )));
         }
         if flags.remove {
-            return NamesNetwork::remove().map(|()| Exit::Done).map_err(failure);
+            return NamesNetwork::remove().await.map(|()| Exit::Done).map_err(failure);
         }
         // Invalid flags must leave nothing on the host.
         common.client(output)?;
         let account = ProxyAccount::find(flags.user.as_deref(), &flags.data_dir).map_err(failure)?;
-        let created = NamesNetwork::create_on_host(range, &flags.from);
+        let created = NamesNetwork::create_on_host(range, &flags.from).await;
         network = Some(created.map_err(|error| CliFailure::no(format!("{error:#}\n{INSTEAD}")))?);
         account.assume(&flags.data_dir).map_err(failure)?;
     }

@@ -94,7 +94,7 @@ impl NameDirectory {
     }
 
     /// Serves the names that are new in the table or in `hosts`, the text of `/etc/hosts`. Those that were awake in the previous
-    /// process wake at once, and so do those that nobody will query.
+    /// process wake at once. So do those in use, which then have instances to fall back on if the agent fails.
     pub(super) async fn refresh(self: &Rc<Self>, hosts: String) -> Result<(), NameRefusal> {
         let entries =
             self.with_table(move |table| table.refresh(&hosts).map(|()| table.entries().clone())).await?;
@@ -105,18 +105,23 @@ impl NameDirectory {
             if inherited.as_ref().is_some_and(|service| service.has_instances) {
                 follower.insert(self.follower_of(&name, &entry.usage)).insist().await;
             }
-            let wakes = inherited.is_some() || entry.usage.is_in_hosts;
-            (name, entry, follower, wakes)
+            (name, entry, follower, inherited.is_some())
         };
         // No name is taken over before all can be.
         let prepared: Vec<_> =
             stream::iter(new).map(prepare).buffer_unordered(LOOKUPS_AT_ONCE).collect().await;
         let mut waking = Vec::new();
-        for (name, entry, follower, wakes) in prepared {
+        for (name, entry, follower, was_awake) in prepared {
+            let wakes = was_awake || (!entry.usage.is_unused() && waking.len() < AWAKE_MAX);
             let state = if wakes { NameWakefulness::Waking } else { NameWakefulness::Asleep };
             let served = self.serve(name, entry, state);
             served.prepared.set(follower);
-            waking.extend(wakes.then_some(served));
+            if wakes {
+                waking.push(served);
+            } else {
+                // Its task has not run yet, and reports a failure.
+                self.open_listener(&served).ok();
+            }
         }
         for served in waking {
             served.wake().await;
@@ -126,7 +131,7 @@ impl NameDirectory {
 
     pub(super) fn address_if_awake(&self, name: &VirtualName) -> Option<Ipv4Addr> {
         let served = self.served.borrow();
-        let served = served.get(name).filter(|served| served.is_awake() && self.services.is_serving())?;
+        let served = served.get(name).filter(|served| served.is_awake())?;
         served.asked_at.set(Instant::now());
         Some(served.address)
     }
@@ -227,15 +232,19 @@ impl NameDirectory {
         ProxyListener::adopt(sockets, Some(self.settings.range))
     }
 
+    fn open_listener(&self, served: &ServedName) -> io::Result<ProxyListener> {
+        let mut listener = self.listener_of(served)?;
+        listener.set_state(PortAdmission::Open).map_err(io::Error::other)?;
+        Ok(listener)
+    }
+
     /// Returns false if new callers are no longer this process's.
     async fn sleep_until_needed(&self, served: &ServedName) -> io::Result<bool> {
         let (mut state, mut orders) = (served.state.subscribe(), self.services.orders());
         while self.services.is_serving() && *state.borrow_and_update() == NameWakefulness::Asleep {
-            let mut listener = self.listener_of(served)?;
-            listener.set_state(PortAdmission::Open).map_err(io::Error::other)?;
             // Unlike tokio's listener, a stream can wait for a caller without accepting it.
-            let socket = tokio::net::TcpStream::from_std(listener.duplicate()?.remove(0).into())?;
-            drop(listener);
+            let socket =
+                tokio::net::TcpStream::from_std(self.open_listener(served)?.duplicate()?.remove(0).into())?;
             tokio::select! {
                 _ = socket.readable() => drop(served.state.send_replace(NameWakefulness::Waking)),
                 _ = state.changed() => {}

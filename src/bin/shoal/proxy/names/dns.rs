@@ -34,11 +34,12 @@ enum QueryPlan {
     Relay(SocketAddr),
 }
 
-/// Answers queries until the process retires or stops.
+/// Answers queries until the process retires. A process that stops goes on, because the addresses stay valid.
 pub(super) async fn serve(names: &Rc<NameDirectory>, udp: UdpSocket, tcp: TcpListener) {
     let (udp, mut buffer) = (Rc::new(udp), vec![0; usize::from(UDP_BYTES)]);
     let (queries, connections) =
         (Arc::new(Semaphore::new(SLOW_QUERIES_MAX)), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
+    let mut orders = names.services.orders();
     loop {
         tokio::select! {
             Ok((length, client)) = udp.recv_from(&mut buffer) => match plan(names, &buffer[..length]) {
@@ -66,7 +67,9 @@ pub(super) async fn serve(names: &Rc<NameDirectory>, udp: UdpSocket, tcp: TcpLis
                 (Ok(_), Err(_)) => {}
                 (Err(_), _) => sleep(ERROR_PAUSE).await,
             },
-            () = names.services.until_not_serving() => return,
+            Ok(()) = orders.changed() => if names.services.is_retired() {
+                return;
+            },
         }
     }
 }
@@ -110,7 +113,7 @@ async fn carry_out(
         QueryPlan::Relay(server) => server,
         QueryPlan::Reserve(name) => {
             let address = names.resolve(name).await;
-            if names.services.is_serving() {
+            if !names.services.is_retired() {
                 return response_to(
                     query,
                     if address.is_some() { Rcode::NOERROR } else { Rcode::SERVFAIL },

@@ -25,17 +25,22 @@ use super::services::CHECK_EVERY;
 use super::store::{SocketKey, SocketStore};
 use anyhow::{bail, ensure};
 use directory::NameDirectory;
+use futures_util::FutureExt as _;
 use name::{NameMeaning, is_dns_name};
 use shoal::client::Client;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
 use table::{NameTable, NameUsage};
 use tokio::task::LocalSet;
+use tokio::time::{Instant, sleep};
 
 /// The kernel changes the port of every connection to this one.
 const LISTENER_PORT: u16 = 15_001;
+const DELIVERY_CHECK_EVERY: Duration = Duration::from_millis(50);
 const HOSTS_FILE: &str = "/etc/hosts";
 
 #[derive(Debug, Clone)]
@@ -56,10 +61,10 @@ pub(crate) async fn serve_names(
     (client, rules): (Client, ForwardingRules),
     on_start: impl FnOnce(),
 ) -> io::Result<()> {
-    let services = process.services(rules, true)?;
+    let (services, network) = (process.services(rules, true)?, network.map(Arc::new));
     let path = NameTable::new(&settings.directory, settings.range, settings.domain.clone()).path();
     if !path.exists() {
-        let has_run = network.as_ref().is_none_or(NamesNetwork::has_existed_before);
+        let has_run = network.as_deref().is_none_or(NamesNetwork::has_existed_before);
         let what =
             if has_run { "is lost, so" } else { "does not exist yet. If this host has served names before," };
         services.log.line(format!(
@@ -67,11 +72,18 @@ pub(crate) async fn serve_names(
             path.display()
         ));
     }
-    let sockets = process.sockets(network.map(|network| SocketStore::new(network.into_factory())))?;
+    let sockets = process.sockets(network.clone().map(|network| SocketStore::new(network.into_factory())))?;
     let names = Rc::new(NameDirectory::new(settings, services, sockets, client));
     let hosts = String::from_utf8_lossy(&std::fs::read(HOSTS_FILE).unwrap_or_default()).into_owned();
     let serve = async { process.run(&names.services, start(&names, hosts).await?, on_start).await };
-    LocalSet::new().run_until(serve).await
+    LocalSet::new().run_until(serve).await?;
+    // The kernel delivers the rest of a closed connection, but only until the next proxy replaces the network.
+    while names.services.stop_deadline().is_some_and(|deadline| Instant::now() < deadline)
+        && network.as_deref().is_some_and(NamesNetwork::has_undelivered_bytes)
+    {
+        sleep(DELIVERY_CHECK_EVERY).await;
+    }
+    Ok(())
 }
 
 /// Serves the names of a sandbox's host until `power_cut` returns. The calling thread must be in that host's network.
@@ -90,7 +102,7 @@ pub(crate) async fn serve_names_of_guest(
 
     let (budget, log) = (ConnectionBudget::new(true)?, ProxyLog::start(log)?);
     let services = ProxyServices::new(ForwardingRules::default(), budget, Default::default(), log);
-    let sockets = SocketSource::Own(SocketStore::new(network.into_factory()));
+    let sockets = SocketSource::Own(SocketStore::new(Arc::new(network).into_factory()));
     let names = Rc::new(NameDirectory::new(settings, services, sockets, client));
     let serve = async {
         let work = start(&names, String::new()).await?;
@@ -99,7 +111,7 @@ pub(crate) async fn serve_names_of_guest(
             result = work => result,
             _ = power_cut => Ok(()),
         };
-        names.services.order(ProxyOrder::Stop(std::time::Duration::ZERO));
+        names.services.order(ProxyOrder::Stop(Duration::ZERO));
         result
     };
     LocalSet::new().run_until(serve).await
@@ -126,17 +138,22 @@ async fn start(names: &Rc<NameDirectory>, hosts: String) -> io::Result<impl Futu
     };
     let watch_route = async move {
         while is_routed(range) {
-            tokio::time::sleep(CHECK_EVERY).await;
+            sleep(CHECK_EVERY).await;
         }
         io::Error::other(format!("the route to {range} was removed, and only a new start can restore it"))
     };
     Ok(async move {
+        let answer_queries = dns::serve(names, udp, tcp).then(|()| std::future::pending());
+        let forward = async {
+            follow_table.await;
+            names.tasks.close();
+            names.tasks.wait().await;
+        };
         tokio::select! {
-            ((), ()) = futures_util::future::join(dns::serve(names, udp, tcp), follow_table) => {}
+            () = forward => {}
             error = watch_route => return Err(error),
+            never = answer_queries => return never,
         }
-        names.tasks.close();
-        names.tasks.wait().await;
         Ok(())
     })
 }

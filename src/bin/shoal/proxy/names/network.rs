@@ -32,7 +32,9 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::net::UdpSocket;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 const HOST_LINK: &str = "shoal-names";
 const PRIVATE_LINK: &str = "eth0";
@@ -40,6 +42,9 @@ const PRIVATE_LINK: &str = "eth0";
 const HARDWARE_ADDRESS: [u8; 6] = [2, 0, 0, 0, 0x12, 0x44];
 /// Large packets cost less, as on loopback.
 const MTU: u32 = 65_000;
+/// A little longer than a proxy needs to stop.
+const LOCK_WITHIN: Duration = Duration::from_millis(6_500);
+const LOCK_PAUSE: Duration = Duration::from_millis(20);
 const OWN_NAMESPACE: &str = "/proc/thread-self/ns/net";
 
 /// Runs jobs until it is dropped.
@@ -71,8 +76,8 @@ pub(crate) struct NamesNetwork {
 
 impl NamesNetwork {
     /// Like [`Self::create`], but first makes sure that no other proxy serves names here.
-    pub(crate) fn create_on_host(range: NameRange, callers: &[Ipv4Net]) -> anyhow::Result<Self> {
-        let lock = lock_host()?.1;
+    pub(crate) async fn create_on_host(range: NameRange, callers: &[Ipv4Net]) -> anyhow::Result<Self> {
+        let lock = lock_host().await?.1;
         Ok(Self { _lock: Some(lock), ..Self::create(range, callers)? })
     }
 
@@ -80,8 +85,7 @@ impl NamesNetwork {
     pub(crate) fn create(range: NameRange, callers: &[Ipv4Net]) -> anyhow::Result<Self> {
         let host = RouteSocket::open().context("cannot open a netlink socket")?;
         // The kernel takes a moment to remove the namespace of a proxy that has exited.
-        host.delete_link(HOST_LINK)
-            .with_context(|| format!("cannot remove the old interface {HOST_LINK}"))?;
+        host.delete_link(HOST_LINK).context("cannot change the interfaces, which needs CAP_NET_ADMIN")?;
         if let Some(used) = routing::networks_in_use(&host)?.into_iter().find(|used| range.overlaps(*used)) {
             bail!(
                 "this host has a route to {used}, which overlaps {range}: choose another range with --range"
@@ -89,7 +93,9 @@ impl NamesNetwork {
         }
         let (thread, outer) = (NamespaceThread::start()?, File::open(OWN_NAMESPACE)?);
         thread.run(move || configure_namespace(range, &outer))?;
-        let name_server = Socket::from(thread.run(move || UdpSocket::bind(range.name_server()))?);
+        let name_server = thread.run(move || UdpSocket::bind(range.name_server()));
+        let name_server =
+            Socket::from(name_server.context("cannot use port 53, which needs CAP_NET_BIND_SERVICE")?);
         name_server.set_nonblocking(true)?;
         // An address would make programs take the link for one of the host's networks.
         fs::write(format!("/proc/sys/net/ipv6/conf/{HOST_LINK}/disable_ipv6"), "1").ok();
@@ -101,8 +107,8 @@ impl NamesNetwork {
     }
 
     /// Removes what a proxy leaves on the host.
-    pub(crate) fn remove() -> anyhow::Result<()> {
-        let ((path, _lock), host) = (lock_host()?, RouteSocket::open()?);
+    pub(crate) async fn remove() -> anyhow::Result<()> {
+        let ((path, _lock), host) = (lock_host().await?, RouteSocket::open()?);
         host.delete_link(HOST_LINK)?;
         routing::remove_rules(&host)?;
         Ok(fs::remove_file(path)?)
@@ -113,7 +119,15 @@ impl NamesNetwork {
         self.has_existed_before
     }
 
-    pub(super) fn into_factory(self) -> SocketFactory {
+    /// Whether a caller has not received all that was sent to it, apart from a FIN.
+    pub(super) fn has_undelivered_bytes(&self) -> bool {
+        let sockets = self.thread.run(|| fs::read_to_string("/proc/thread-self/net/tcp")).unwrap_or_default();
+        let queued =
+            |line: &str| u32::from_str_radix(line.split_whitespace().nth(4)?.split_once(':')?.0, 16).ok();
+        sockets.lines().any(|line| queued(line) > Some(1))
+    }
+
+    pub(super) fn into_factory(self: Arc<Self>) -> SocketFactory {
         Box::new(move |key| self.open_socket(key).map(|socket| vec![socket]))
     }
 
@@ -128,14 +142,18 @@ impl NamesNetwork {
 }
 
 /// Returns the lock's path too. Only root can take it, and each network namespace has its own.
-fn lock_host() -> anyhow::Result<(String, File)> {
+async fn lock_host() -> anyhow::Result<(String, File)> {
     let path =
         format!("/run/shoal-names.{}.lock", fs::metadata(OWN_NAMESPACE).context("cannot read /proc")?.ino());
     let lock = File::options().create(true).append(true).mode(0o600).open(&path);
     let lock = lock.with_context(|| format!("cannot create {path}"))?;
-    match lock.try_lock() {
-        Err(TryLockError::WouldBlock) => bail!("another proxy serves names on this host: stop it first"),
-        result => Ok(result.map(|()| (path, lock))?),
+    let deadline = Instant::now() + LOCK_WITHIN;
+    loop {
+        match lock.try_lock() {
+            Err(TryLockError::WouldBlock) if Instant::now() < deadline => sleep(LOCK_PAUSE).await,
+            Err(TryLockError::WouldBlock) => bail!("another proxy serves names on this host: stop it first"),
+            result => return Ok(result.map(|()| (path, lock))?),
+        }
     }
 }
 

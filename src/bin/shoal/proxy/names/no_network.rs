@@ -4,17 +4,18 @@ use super::range::NameRange;
 use crate::proxy::store::SocketFactory;
 use anyhow::bail;
 use ipnet::Ipv4Net;
+use std::sync::Arc;
 
 const NEEDS_LINUX: &str = "names need Linux; use `shoal proxy SERVICE --listen PORT` here";
 
 pub(crate) enum NamesNetwork {}
 
 impl NamesNetwork {
-    pub(crate) fn create_on_host(_range: NameRange, _callers: &[Ipv4Net]) -> anyhow::Result<Self> {
+    pub(crate) async fn create_on_host(_range: NameRange, _callers: &[Ipv4Net]) -> anyhow::Result<Self> {
         bail!(NEEDS_LINUX)
     }
 
-    pub(crate) fn remove() -> anyhow::Result<()> {
+    pub(crate) async fn remove() -> anyhow::Result<()> {
         bail!(NEEDS_LINUX)
     }
 
@@ -22,7 +23,11 @@ impl NamesNetwork {
         match *self {}
     }
 
-    pub(super) fn into_factory(self) -> SocketFactory {
-        match self {}
+    pub(super) const fn has_undelivered_bytes(&self) -> bool {
+        match *self {}
+    }
+
+    pub(super) fn into_factory(self: Arc<Self>) -> SocketFactory {
+        match *self {}
     }
 }
