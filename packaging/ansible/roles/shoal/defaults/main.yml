@@ -34,6 +34,16 @@ shoal_settings: {}
 # Variables named shoal_services_ANYTHING add to this one. For the same ID, the last in alphabetical order wins.
 shoal_services: {}
 
+# Whether programs can call SERVICE.virtual.consul (docs/names.md). The role runs the unit shoal-proxy, and makes the host's
+# resolver forward these names to it.
+shoal_names: false
+
+# Further flags of `shoal proxy --names`, as a list or a string, such as "--from 172.17.0.0/16". A change restarts the proxy.
+shoal_names_options: []
+
+# The linked clusters whose names, such as web.virtual.eu.consul, the resolver forwards too.
+shoal_names_clusters: []
+
 # Proxies (docs/proxy.md) by name. Each runs as the unit shoal-proxy@NAME. `listen` is required, and `service` defaults to the
 # name. `tags`, `port`, `patience` and `cluster` are the flags of `shoal proxy`. A proxy that you remove here is stopped.
 # Variables named shoal_proxies_ANYTHING add to this one. For the same name, the last in alphabetical order wins.

@@ -1,11 +1,14 @@
 #!/usr/bin/python
-"""Runs each of the `proxies` as the unit shoal-proxy@NAME, and removes the others that the role has set up.
+"""Runs each of the `proxies` as the unit shoal-proxy@NAME, and the proxy of `names` as the unit shoal-proxy.
+
+It removes the others that the role has set up, and returns the `name_domains` that a resolver must forward to the
+`name_server`. Upgrades are not its concern, because the package reloads the running proxies.
 
 A restart resets connections, so a proxy is restarted only if it runs with other options than the inventory's. Those are
 read from its process and not from its file, which an interrupted run may already have replaced. If a proxy does not
 start, the host gets its previous proxies back.
 
-`proxies` is JSON in base64, so that Ansible converts none of its strings.
+Both arguments are JSON in base64, so that Ansible converts none of their strings.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ import base64
 import ipaddress
 import json
 import re
+import shlex
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -22,7 +26,11 @@ from ansible.module_utils import basic, shoal  # type: ignore[import-not-found]
 DIRECTORY = Path("/etc/default")
 PREFIX = "shoal-proxy-"
 HEADER = "# The Ansible role shoal writes and removes this file.\n"
-TEMPLATE_UNIT = Path("/usr/lib/systemd/system/shoal-proxy@.service")
+UNIT_DIRECTORY = Path("/usr/lib/systemd/system")
+# Stands for the proxy of names. No entry of `proxies` can have this name.
+NAMES = "--names"
+NAMES_SCRIPT = Path("/usr/libexec/shoal/names")
+DEFAULT_RANGE = "244.0.0.0/6"
 KEYS = ("service", "listen", "tags", "port", "patience", "cluster")
 SECONDS_PER_UNIT = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
 DURATION_PART = r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h)"
@@ -94,9 +102,51 @@ def quote(text: str) -> str:
     return '"' + re.sub(r'["\\]', r"\\\g<0>", text) + '"'
 
 
+class NamesPlan(NamedTuple):
+    """The state of the proxy of names, and what a resolver must forward to it."""
+
+    state: UnitState
+    domains: list[str]
+    server: str | None
+
+
+def flag_value(arguments: list[str], flag: str) -> str | None:
+    """The value of `FLAG VALUE` or `FLAG=VALUE`."""
+    words = [part for argument in arguments for part in argument.split("=", 1)]
+    return words[words.index(flag) + 1] if flag in words[:-1] else None
+
+
+def plan_names(names: dict[str, Any]) -> NamesPlan:
+    """Raises a ValueError for invalid variables. The proxy itself validates the flags that do not affect a resolver."""
+    if not names.get("on"):
+        return NamesPlan(ABSENT, [], None)
+    given, clusters, domain = names["options"], names["clusters"], names["domain"]
+    if not isinstance(given, (str, list)):
+        raise ValueError(f"shoal_names_options is {given!r}: expected a list or a string")
+    entries = [given] if isinstance(given, str) else given
+    arguments = [word("an option", part) for entry in entries for part in shlex.split(str(entry))]
+    if not isinstance(clusters, list) or not all(re.fullmatch("[A-Za-z0-9_-]+", str(name)) for name in clusters):
+        raise ValueError(f"shoal_names_clusters is {clusters!r}: expected a list of cluster names")
+    if flag_value(arguments, "--domain") is None and domain != "consul":
+        arguments.append(f"--domain={domain}")
+    domain = flag_value(arguments, "--domain") or domain
+    network = ipaddress.IPv4Network(flag_value(arguments, "--range") or DEFAULT_RANGE)
+    server = str(network.network_address + 2)
+    domains = [f"virtual.{domain}", *(f"virtual.{cluster}.{domain}" for cluster in ["any", *clusters])]
+    options = " ".join(map(quote, arguments))
+    routes = " ".join(f"~{name}" for name in domains)
+    file = f"{HEADER}OPTIONS={quote(options)}\nDOMAINS={quote(routes)}\nNAME_SERVER={server}\n"
+    return NamesPlan(UnitState(file, is_enabled=True, options=options), domains, server)
+
+
+def decode(argument: str | None) -> Any:
+    """One of the module's arguments."""
+    return json.loads(base64.b64decode(argument)) if argument else {}
+
+
 def wanted_states(module: Any) -> dict[str, UnitState]:
     """Validates the inventory's proxies."""
-    proxies = json.loads(base64.b64decode(module.params["proxies"])) if module.params["proxies"] else {}
+    proxies = decode(module.params["proxies"])
     states = {}
     listeners: dict[tuple[object, int], str] = {}
     for name, settings in proxies.items():
@@ -113,18 +163,19 @@ def wanted_states(module: Any) -> dict[str, UnitState]:
 
 def unit_of(name: str) -> str:
     """A proxy's unit."""
-    return f"shoal-proxy@{name}.service"
+    return "shoal-proxy.service" if name == NAMES else f"shoal-proxy@{name}.service"
 
 
 def file_of(name: str) -> Path:
     """A proxy's environment file."""
-    return DIRECTORY / f"{PREFIX}{name}"
+    return DIRECTORY / ("shoal-proxy" if name == NAMES else f"{PREFIX}{name}")
 
 
 def managed_names() -> list[str]:
     """The proxies whose files the role has written. An editor's backup is no proxy's file."""
-    files = [path for path in DIRECTORY.glob(f"{PREFIX}*[!~]") if path.is_file()]
-    return [path.name[len(PREFIX) :] for path in files if path.read_text("utf-8", "replace").startswith(HEADER)]
+    names = [NAMES, *(path.name[len(PREFIX) :] for path in DIRECTORY.glob(f"{PREFIX}*[!~]"))]
+    files = {name: file_of(name) for name in names if file_of(name).is_file()}
+    return [name for name, path in files.items() if path.read_text("utf-8", "replace").startswith(HEADER)]
 
 
 def current_state(module: Any, name: str) -> UnitState:
@@ -159,6 +210,11 @@ def apply(module: Any, states: dict[str, UnitState]) -> list[str]:
             file_of(name).unlink()
     starting = [name for name in outdated if name not in unwanted]
     failed = [name for name in starting if module.run_command(["systemctl", "start", unit_of(name)])[0] != 0]
+    if NAMES in unwanted and NAMES_SCRIPT.exists():
+        shoal.output(module, NAMES_SCRIPT, "remove")
+    # Only the file has changed, and a reload passes its domains to systemd-resolved.
+    if NAMES in states and NAMES not in outdated + unwanted:
+        shoal.output(module, "systemctl", "reload", unit_of(NAMES))
     # Enabling reloads systemd, which must not prolong the time without a proxy.
     enabled = [unit_of(name) for name, state in states.items() if state.is_enabled]
     if enabled:
@@ -168,13 +224,21 @@ def apply(module: Any, states: dict[str, UnitState]) -> list[str]:
 
 def main() -> None:
     """Runs the module."""
-    module = basic.AnsibleModule({"proxies": {}}, supports_check_mode=True)
+    module = basic.AnsibleModule({"proxies": {}, "names": {}}, supports_check_mode=True)
     wanted = {**dict.fromkeys(managed_names(), ABSENT), **wanted_states(module)}
+    try:
+        names = plan_names(decode(module.params["names"]))
+    except ValueError as error:
+        module.fail_json(msg=f"shoal_names: {error}")
+    if names.state != ABSENT:
+        wanted[NAMES] = names.state
     before = {name: current_state(module, name) for name in wanted}
     changes = {name: state for name, state in wanted.items() if state != before[name]}
     if not module.check_mode:
-        if not TEMPLATE_UNIT.exists() and any(state != ABSENT for state in changes.values()):
-            module.fail_json(msg=f"shoal_proxies: expected a newer shoal_package, which has {TEMPLATE_UNIT.name}")
+        for name, state in changes.items():
+            variable, unit = ("shoal_names", unit_of(NAMES)) if name == NAMES else ("shoal_proxies", unit_of(""))
+            if state != ABSENT and not (UNIT_DIRECTORY / unit).exists():
+                module.fail_json(msg=f"{variable}: expected a newer shoal_package, which has {unit}")
         failed = apply(module, changes)
         if failed:
             log = shoal.output(module, "journalctl", f"--unit={unit_of(failed[0])}", "--lines=10", "--output=cat")
@@ -187,7 +251,9 @@ def main() -> None:
             )
     rewritten = [name for name, state in changes.items() if state.file != before[name].file]
     diff = [shoal.file_diff(file_of(name), before[name].file, changes[name].file) for name in rewritten]
-    module.exit_json(changed=bool(changes), proxies=sorted(changes), diff=diff)
+    module.exit_json(
+        changed=bool(changes), proxies=sorted(changes), diff=diff, name_domains=names.domains, name_server=names.server
+    )
 
 
 if __name__ == "__main__":

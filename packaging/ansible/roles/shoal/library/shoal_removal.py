@@ -1,5 +1,5 @@
 #!/usr/bin/python
-"""Makes the agent leave its cluster, then removes the package, the agent's data and the role's files."""
+"""Makes the agent leave its cluster, then removes the package, its data and the role's files."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from pathlib import Path
 
 from ansible.module_utils import basic, shoal  # type: ignore[import-not-found]
 
-DATA_DIR = Path("/var/lib/shoal")
+DATA_DIRS = (Path("/var/lib/shoal"), Path("/var/lib/shoal-proxy"))
 
 
 def main() -> None:
     """Runs the module."""
     module = basic.AnsibleModule({}, supports_check_mode=True)
-    files = [shoal.KEY_FILE, shoal.SETTINGS_FILE, *shoal.CONFIG_DIR.glob("ansible*"), shoal.CACHE, DATA_DIR]
+    files = [shoal.KEY_FILE, shoal.SETTINGS_FILE, *shoal.CONFIG_DIR.glob("ansible*"), shoal.CACHE, *DATA_DIRS]
     files = [path for path in files if path.exists()]
     is_installed = shoal.BINARY.exists()
     status = shoal.LocalAgent(module).status()
@@ -22,6 +22,8 @@ def main() -> None:
         module.warn("the agent was not running, so it could not leave: run `shoal force-leave NODE` on another host")
     if not module.check_mode:
         if is_installed:
+            # A proxy of names that the role has not set up would write its table again. Older packages lack the unit.
+            module.run_command(["systemctl", "stop", "shoal-proxy.service"])
             shoal.output(module, "systemctl", "disable", "--now", "shoal")
         # The package keeps the agent's user for as long as /etc/shoal has files.
         for path in files:

@@ -50,6 +50,7 @@
     - name: Start, restart and remove proxies
       shoal_proxy_units:
         proxies: "{{ shoal_merged_proxies }}"
+        names: "{{ shoal_wanted_names }}"
       diff: false
       throttle: 1
       when: not ansible_check_mode and shoal_proxy_plan is changed

@@ -34,6 +34,7 @@
 - name: Validate the proxies, and compare them with those that run
   shoal_proxy_units:
     proxies: "{{ shoal_merged_proxies }}"
+    names: "{{ shoal_wanted_names }}"
   check_mode: true
   register: shoal_proxy_plan
 

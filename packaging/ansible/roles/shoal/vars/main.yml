@@ -14,6 +14,9 @@ shoal_merged_services: >-
 shoal_merged_proxies: >-
   {{ query('ansible.builtin.vars', *(query('ansible.builtin.varnames', '^shoal_proxies($|_)') | sort))
   | select('mapping') | list | combine | to_json | b64encode }}
+shoal_wanted_names: >-
+  {{ {'on': shoal_names | bool, 'options': shoal_names_options, 'clusters': shoal_names_clusters, 'domain': shoal_dns_domains[0]}
+  | to_json | b64encode }}
 shoal_merged_service_keys: >-
   {{ query('ansible.builtin.vars', *(query('ansible.builtin.varnames', '^shoal_service_keys($|_)') | sort))
   | select('mapping') | list | combine }}
