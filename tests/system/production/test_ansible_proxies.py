@@ -1,6 +1,7 @@
-"""The role's `shoal_proxies`, with the oldest and newest ansible-core. The proxies forward to the host's SSH server.
+"""The role's `shoal_proxies` and `shoal_names`, with the oldest and newest ansible-core.
 
-The cases share one host. Each begins with the proxies of `PROXIES`, and the last removes Shoal.
+The proxies forward to the host's SSH server. The cases share one host. Each begins with the proxies of `PROXIES`,
+and the last removes Shoal.
 """
 
 import json
@@ -66,8 +67,8 @@ def arguments(fleet, name):
     return fleet.hosts[0].output(f"cat /proc/{processes(fleet)[name]}/cmdline").split("\0")[2:-1]
 
 
-def forwards(fleet, port):
-    return fleet.hosts[0].succeeds(f"timeout 10 head -c 4 </dev/tcp/127.0.0.1/{port} | grep SSH-")
+def forwards(fleet, port, name="127.0.0.1"):
+    return fleet.hosts[0].succeeds(f"timeout 10 head -c 4 </dev/tcp/{name}/{port} | grep SSH-")
 
 
 def test_proxies_forward_also_after_a_reboot_and_a_second_run_changes_nothing(fleet):
@@ -133,15 +134,49 @@ def test_proxy_that_does_not_start_gets_its_previous_settings_back(fleet):
     assert fleet.snapshot() == before and forwards(fleet, 2201) and forwards(fleet, 2202)
 
 
+def test_names_are_turned_on_changed_and_turned_off(fleet):
+    host = fleet.hosts[0]
+    leftovers = "ip rule; find /etc /run -name '*shoal-names*' -o -name shoal-proxy -o -name shoal-proxy.service"
+    process = "systemctl show -P MainPID shoal-proxy"
+    pristine = host.output(leftovers)
+    fleet.play("site.yml", shoal_names=True)
+    assert forwards(fleet, 22, "ssh.virtual.consul")
+    assert fleet.play("site.yml", shoal_names=True) == 0
+
+    before = host.output(process)
+    fleet.play("site.yml", shoal_names=True, shoal_names_clusters=["eu"])
+    assert host.succeeds("getent hosts ssh.virtual.eu.consul") and host.output(process) == before
+    fleet.play("site.yml", fails_with="proxies were restored", shoal_names=True, shoal_names_options="--from nowhere")
+    assert forwards(fleet, 22, "ssh.virtual.consul")
+    fleet.play("site.yml", shoal_names=True, shoal_names_options=["--from", "172.17.0.0/16"])
+    assert "from 172.17.0.0/16" in host.output("ip rule")
+
+    fleet.play("site.yml")
+    assert host.output(process) == "0" and host.output(leftovers) == pristine
+
+
+@pytest.mark.parametrize("resolver", ["dnsmasq", "unbound"])
+def test_other_resolvers_forward_names(fleet, resolver):
+    host = fleet.hosts[0]
+    host.output(
+        "systemctl stop systemd-resolved; mv /etc/resolv.conf /root; echo nameserver 127.0.0.1 >/etc/resolv.conf\n"
+        f"apt-get install -y {resolver} dns-root-data; systemctl start {resolver}"
+    )
+    fleet.play("site.yml", shoal_names=True, shoal_resolver=resolver)
+    assert forwards(fleet, 22, "ssh.virtual.consul") and forwards(fleet, 22, "ssh.virtual.any.consul")
+    host.output(f"apt-get purge -y {resolver}; mv /root/resolv.conf /etc; systemctl start systemd-resolved")
+
+
 def test_role_removes_only_its_own_proxies(fleet):
     host = fleet.hosts[0]
     host.write("/etc/default/shoal-proxy-manual", "OPTIONS=ssh --listen 2299\n")
     host.output("systemctl enable --now shoal-proxy@manual")
     before = processes(fleet)
-    fleet.play("site.yml", shoal_proxies={"blue": BLUE})
+    fleet.play("site.yml", shoal_proxies={"blue": BLUE}, shoal_names=True)
     assert processes(fleet) == {name: before[name] for name in ("ssh", "blue", "manual")}
     assert host.output("find /etc -name 'shoal-proxy?green*'") == ""
 
     fleet.play("remove.yml -e shoal_remove=web-1")
     assert processes(fleet) == {}
     assert host.output("find /etc -name 'shoal*'") == "/etc/default/shoal-proxy-manual"
+    assert host.output("find /var/lib /run -name '*shoal-names*' -o -name shoal-proxy; ip rule list pref 1245") == ""
