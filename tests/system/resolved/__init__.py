@@ -1,1 +1,1 @@
-"""Forwarding from systemd-resolved on several releases of Debian, and its effect on other programs of the host."""
+"""Shoal with systemd-resolved: forwarding on several Debians, and the packaged proxies with and without it."""

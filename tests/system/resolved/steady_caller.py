@@ -1,6 +1,6 @@
 """Calls URLs in turn until the file `stop` appears, and then prints the outcome as JSON.
 
-Each call has its own lookup and connection, and is never retried. One more connection for each URL stays open throughout.
+Each call has its own lookup and connection, and is never retried. Another connection per URL stays open throughout.
 
     python3 steady_caller.py URL...
 """

@@ -1,4 +1,4 @@
-"""The packaged proxies under the real systemd, with and without systemd-resolved: boots, upgrades, faults and removal."""
+"""The packaged proxies under systemd, with and without systemd-resolved: boots, upgrades, faults and removal."""
 
 import json
 import os
