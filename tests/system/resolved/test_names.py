@@ -19,7 +19,7 @@ BY_NAME, BY_PORT = "http://web.virtual.consul", "http://127.0.0.1:18080"
 NAMES_UNIT, PORT_UNIT = "shoal-proxy.service", "shoal-proxy@web.service"
 INSTALL = {"deb": "dpkg --install", "rpm": "rpm --upgrade --nodeps --force"}
 REMOVE = {"deb": "dpkg --remove shoal", "rpm": "rpm --erase --nodeps shoal"}
-NETWORK_STATE = "ip rule; ip -brief link | cut -d' ' -f1; ip -4 route show table all; find /run -name '*shoal-names*'"
+NETWORK_STATE = "ip rule; ls /sys/class/net; ip -4 route show table all; find /run -name '*shoal-names*'"
 WATCHDOG_S = 30
 
 WEB = """[Service]
