@@ -67,7 +67,7 @@ def test_node_tests_pass(developer):
 def test_shop_without_the_proxy_fails_and_the_report_shows_the_cut_and_the_logs(developer, command):
     install_node(developer)
     file = developer.home / "sandbox.toml"
-    file.write_text(file.read_text().replace("127.0.0.1:19000", "a:9000"))
+    file.write_text(file.read_text().replace("stock.virtual.consul", "a:9000"))
 
     done = developer.attempt(*command, timeout_s=300)
 

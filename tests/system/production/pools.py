@@ -20,7 +20,7 @@ POOLED = {
     "pgbouncer-session": f"{LOGIN} port=6432 dbname=app user=app",
     "pgbouncer-transaction": f"{LOGIN} port=6432 dbname=app user=batch",
     # Without the guide's target_session_attrs, so that only the proxy keeps this client from a wrong server.
-    "proxy": f"{LOGIN} port=5000 dbname=app user=app",
+    "proxy": "host=pg.virtual.consul password=CHANGE-ME dbname=app user=app",
 }
 JAVA = "java -cp /usr/share/java/postgresql.jar /root/JdbcWriter.java"
 CLIENTS = {
@@ -96,9 +96,9 @@ class Pools:
         self.first.write("/etc/shoal/other.toml", '[[service]]\nname = "other"\nport = 5432\n')
         self.first.output("shoal reload")
         self.app.output(EXISTING_CONFIGURATION)
-        for block in step("The proxy") + step("PgBouncer"):
+        for block in step("PgBouncer"):
             block.run(self.app)
-        install_files(GUIDE.section("The proxy", level=3), self.app)
+        install_files(GUIDE.section("Connect by name", level=3), self.app)
 
         for program in ("pooled_writer.py", "JdbcWriter.java"):
             shutil.copy(Path(__file__).with_name(program), self.app.root / "root")
@@ -106,7 +106,7 @@ class Pools:
             unit = CLIENT_UNIT.format(name=name, command=command)
             self.app.write(f"/etc/systemd/system/client-{name}.service", unit)
             self.app.output(f"systemctl enable --now client-{name}")
-        units = ("--unit=render-pgbouncer", "--unit=shoal-proxy@*", "--unit=pgbouncer")
+        units = ("--unit=render-pgbouncer", "--unit=shoal-proxy*", "--unit=pgbouncer")
         self.app.spawn("pools", "journalctl", "--follow", *units)
         wait_for_writes(self.first, time.time())
 

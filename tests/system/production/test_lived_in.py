@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.release, pytest.mark.shipped]
 
 PRODUCTION = Page.read("docs/production.md")
 DNS = Page.read("docs/integrations/dns.md")
+CONSUL_TOOLS = Page.read("docs/consul/tools.md")
 RENDERING = Page.read("docs/integrations/rendering.md")
 DEPLOYING = Page.read("docs/integrations/deploying.md")
 MONITORING = Page.read("docs/operations/monitoring.md")
@@ -159,7 +160,7 @@ def test_prometheus_scrapes_the_agents_on_their_other_network_and_tagged_service
 def test_proxies_reach_the_service_by_file_and_by_dns(first):
     follow(Block.all_of(RENDERING), {"proxy": [first]})
     install_files(RENDERING, first)
-    install_files(DNS.section("HAProxy and nginx over DNS"), first)
+    install_files(CONSUL_TOOLS.section("HAProxy and nginx over DNS"), first)
     first.output(
         "cp /usr/share/doc/shoal/docs/examples/nginx-upstreams.conf.j2 /etc/nginx/upstreams.conf.j2\n"
         "systemctl restart haproxy; systemctl enable --now render-haproxy render-nginx"
@@ -250,7 +251,7 @@ def deploy(host, proxy, old, new, pause=""):
 def test_deployments_behind_haproxy_fail_no_request(hosts, first):
     hosts[1].output("shoal maintenance on")
     assert deploy(first, RENDERED_HAPROXY, "8080", "8081") == 0
-    # As docs/integrations/dns.md says, a reload makes HAProxy forget the servers that it has from DNS.
+    # As docs/consul/tools.md says, a reload makes HAProxy forget the servers that it has from DNS.
     first.output("systemctl stop render-haproxy")
     assert deploy(first, DNS_HAPROXY, "8081", "8080", pause="sleep 3 &&") == 0
     first.output("systemctl start render-haproxy")

@@ -8,6 +8,8 @@ from contextlib import contextmanager
 
 import pytest
 
+from system.harness import Page
+
 from .database import start_cluster, step
 from .datacenter import poll_slowly
 from .pools import CLIENTS, JAVA, NEIGHBOURS, POOLED, Pools, wait_for_writes, write_times
@@ -112,7 +114,7 @@ def test_restart_of_the_renderer_closes_no_connection(pools):
 
 
 def test_tls_clients_verify_the_servers_name_through_the_proxy(pools):
-    """Follows the advice in docs/proxy.md."""
+    """Follows the advice in docs/names.md."""
     certificate = pools.first.output(
         """cd /etc/postgresql/15/main
         openssl req -x509 -nodes -subj /CN=db.example.com -keyout tls.key -out tls.crt
@@ -122,19 +124,20 @@ def test_tls_clients_verify_the_servers_name_through_the_proxy(pools):
         cat tls.crt"""
     )
     pools.app.write("/root/tls.crt", certificate)
-    psql = "psql -c '' 'port=5000 dbname=app user=app password=CHANGE-ME sslmode=verify-full sslrootcert=tls.crt {}'"
-    poll_slowly("libpq connects", lambda: pools.app.succeeds(psql.format("host=db.example.com hostaddr=127.0.0.1")))
-    assert not pools.app.succeeds(psql.format("host=127.0.0.1"))
+    (alias,) = Page.read("docs/names.md").section("TLS").blocks("sh")
+    pools.app.output(alias.replace("proxy db ", "proxy pg "))
+    psql = "psql -c '' 'dbname=app user=app password=CHANGE-ME sslmode=verify-full sslrootcert=tls.crt host={}'"
+    poll_slowly("libpq connects", lambda: pools.app.succeeds(psql.format("db.example.com")))
+    assert not pools.app.succeeds(psql.format("pg.virtual.consul"))
 
     began = time.time()
-    pools.app.output("echo 127.0.0.1 db.example.com >> /etc/hosts")
-    for host in ("db.example.com", "127.0.0.1"):
-        url = f"jdbc:postgresql://{host}:5000/app?sslmode=verify-full&sslrootcert=/root/tls.crt"
+    for host in ("db.example.com", "pg.virtual.consul"):
+        url = f"jdbc:postgresql://{host}/app?sslmode=verify-full&sslrootcert=/root/tls.crt"
         log = f"StandardOutput=append:/root/{host}.log"
         pools.app.output(f"systemd-run -u tls-{host} -p {log} -E 'JDBC_URL={url}' {JAVA} {host} keep")
     try:
         poll_slowly("JDBC writes", lambda: "db.example.com" in write_times(pools.first, began))
-        poll_slowly("JDBC rejects the address", lambda: pools.app.succeeds("grep 'not be verified' 127.0.0.1.log"))
+        poll_slowly("JDBC rejects the other name", lambda: pools.app.succeeds("grep 'not be verified' pg.virtual*.log"))
     finally:
         pools.app.output("systemctl stop 'tls-*'")
 

@@ -1,7 +1,7 @@
 """A cluster in which `web` is deployed behind the manual's proxies, for test_deployments.py and benches/deployments.py.
 
 One host runs the proxies and the load, and two others run instances under `shoal run`. The proxies' configurations and
-the renderers' commands come from docs/integrations/rendering.md and docs/integrations/dns.md.
+the renderers' commands come from docs/integrations/rendering.md and docs/consul/tools.md.
 """
 
 import re
@@ -20,7 +20,7 @@ from .load import Endpoint, Load, post, resolve_web
 from .setups import DEBIAN_DEFAULTS, EXAMPLES, GUIDE, Setup, guide_frontend, guide_location, nginx_configuration
 
 SERVER = Path(__file__).with_name("graceful_server.py")
-DNS_RECIPES = Page.read("docs/integrations/dns.md").section("HAProxy and nginx over DNS")
+DNS_RECIPES = Page.read("docs/consul/tools.md").section("HAProxy and nginx over DNS")
 BLUE_PORT, GREEN_PORT = 8080, 8081
 # The pause after each step, in which every proxy catches up. A renderer waits for up to 2 s.
 SETTLE_S = 3
