@@ -61,6 +61,20 @@ def test_cached_addresses_work_after_a_crash_even_if_two_names_collide(app):
     assert "another address" not in names.log()
 
 
+def test_every_name_in_the_table_accepts_once_the_proxy_is_ready(app):
+    app.add("web")
+    names = NamesProxy(app)
+    names.hosts_line("web")
+    header = names.table.read_text().splitlines(keepends=True)[0]
+    # Many names make the start slow, and `web` is the last in their order.
+    others = [f"244.1.{number // 250}.{number % 250 + 1} other-{number}.virtual dns -\n" for number in range(500)]
+    names.table.write_text("".join([header, *others, "244.2.0.1 web.virtual dns web\n"]))
+
+    names.start()
+
+    assert call(app.host, "244.2.0.1") == "web"
+
+
 def test_lost_or_damaged_table_is_reported(names):
     address = names.address_of("web")
 

@@ -2,6 +2,8 @@
 
 import signal
 
+import pytest
+
 from system.harness import poll, poll_equal, programs
 
 from .hosts import AppHost, replace_in_etc
@@ -99,6 +101,7 @@ def test_name_with_a_cluster_leads_to_the_linked_cluster(sandbox, network):
     assert (names.call("web"), names.call("web.virtual.eu")) == ("local", "remote")
 
 
+@pytest.mark.release
 def test_service_that_refuses_disturbs_no_other(app, names):
     app.add("web")
     app.register("down", "down", Port=1)
