@@ -8,7 +8,8 @@ use crate::model::{
 use shoal_types::{ConnectionPlacement, PATIENCE_KEY, PATIENCE_WANTED, PLACEMENT_KEY, parse_patience};
 use std::collections::BTreeMap;
 
-const KEYS: [&str; 4] = [PRIORITY_KEY, ALL_INSTANCES_KEY, SINGLE_WRITER_KEY, PORT_CHECK_KEY];
+const KEYS: [&str; 6] =
+    [PRIORITY_KEY, ALL_INSTANCES_KEY, SINGLE_WRITER_KEY, PORT_CHECK_KEY, PLACEMENT_KEY, PATIENCE_KEY];
 
 pub(super) fn is_port_check(word: &str) -> bool {
     ["", "response", HANDSHAKE_ONLY].contains(&word)
@@ -23,9 +24,9 @@ pub(crate) fn check_options(meta: &BTreeMap<String, String>) -> Result<(), TextE
             PORT_CHECK_KEY if !is_port_check(value) => "response or handshake",
             PLACEMENT_KEY if ConnectionPlacement::parse(value).is_none() => "spread, together or least-busy",
             PATIENCE_KEY if parse_patience(value).is_none() => PATIENCE_WANTED,
-            PLACEMENT_KEY | PATIENCE_KEY => continue,
             _ if !KEYS.contains(&key.as_str()) && KEYS.iter().any(|known| is_misspelling(key, known)) => {
-                "the key shoal-priority, shoal-all-instances, shoal-single-writer or shoal-port-check"
+                "the key shoal-priority, shoal-all-instances, shoal-single-writer, shoal-port-check, \
+                 shoal-placement or shoal-patience"
             }
             _ => continue,
         };

@@ -124,8 +124,8 @@ impl ServiceFollower {
         on_change: impl Fn(&Self),
     ) {
         let name = self.service.name.clone();
-        // The command has said so if the first lookup failed. A restart of the agent is not worth a line.
-        let (mut is_reported, mut failing_since) = (self.index == 0, None);
+        // With `--listen`, the command has said so if the first lookup failed. A restart of the agent is not worth a line.
+        let (mut is_reported, mut failing_since) = (self.index == 0 && self.listen_port != 0, None);
         loop {
             let obstacle = self.obstacle.clone();
             match self.update().await {

@@ -12,9 +12,12 @@ use crate::proxy::{
 use ipnet::Ipv4Net;
 use nix::unistd::geteuid;
 use serde_json::json;
-use shoal::client::LookupPurpose;
+use shoal::client::{Error, LookupPurpose, default_socket_path, default_socket_path_for};
 use std::path::PathBuf;
+use std::time::Duration;
 
+/// The proxy does not wait longer to find out whether it can reach its agent.
+const AGENT_WITHIN: Duration = Duration::from_millis(250);
 const INSTEAD: &str = "`shoal proxy SERVICE --listen PORT` needs none of this";
 
 #[derive(Debug, clap::Args)]
@@ -65,6 +68,18 @@ fn failure(error: anyhow::Error) -> CliFailure {
     CliFailure::no(format!("{error:#}"))
 }
 
+/// Root has started the proxy, so its agent is the system's, which may start later. Only a running agent of its user comes first.
+fn agent_of(common: &Common) -> Common {
+    let is_named = std::env::var_os("SHOAL_SOCKET").is_some_and(|path| !path.is_empty());
+    let socket = match &common.socket {
+        None if !is_named && !default_socket_path().exists() => {
+            Some(default_socket_path_for(|_| None, 0).into())
+        }
+        named => named.clone(),
+    };
+    Common { socket, ..common.clone() }
+}
+
 pub(super) async fn forward_names(
     process: ProxyProcess,
     flags: NamesFlags,
@@ -75,6 +90,11 @@ pub(super) async fn forward_names(
     let (range, domain) = (flags.range.unwrap_or(NameRange::DEFAULT), flags.domain.unwrap_or_default());
     let mut network = None;
     if !process.is_successor() {
+        if std::env::var_os("SANDBOX_NAMES").is_some() {
+            return Err(CliFailure::no(
+                "this host of a sandbox already has names, so it needs no proxy for them",
+            ));
+        }
         if !geteuid().is_root() {
             return Err(CliFailure::no(format!(
                 "names need root to set up their network: use sudo\n{INSTEAD}"
@@ -90,11 +110,12 @@ pub(super) async fn forward_names(
         network = Some(created.map_err(|error| CliFailure::no(format!("{error:#}\n{INSTEAD}")))?);
         account.assume(&flags.data_dir).map_err(failure)?;
     }
-    let client = common.reader(output)?.with_purpose(LookupPurpose::Call);
-    if let Ok(Err(error)) = tokio::time::timeout(std::time::Duration::from_millis(250), client.status()).await
-        && !matches!(error, shoal::client::Error::Api { .. })
+    let client = agent_of(common).client(output)?.with_purpose(LookupPurpose::Call);
+    if let Ok(Err(error)) = tokio::time::timeout(AGENT_WITHIN, client.status()).await
+        && !matches!(error, Error::Api { .. })
+        && let CliFailure::Message { message, .. } = error.into()
     {
-        output.note(format_args!("names resolve, but lead nowhere until the agent responds: {error}"));
+        output.note(format_args!("names resolve, but lead nowhere until the agent responds: {message}"));
     }
     let settings =
         NameSettings { range, domain: domain.clone(), directory: flags.data_dir, other_names: None };

@@ -226,12 +226,6 @@ impl Definition {
         if self.single_writer {
             service = service.single_writer();
         }
-        if let Some(placement) = self.placement {
-            service = service.meta(PLACEMENT_KEY, placement.as_str());
-        }
-        if let Some(patience) = self.patience {
-            service = service.meta(PATIENCE_KEY, shoal::client::format_duration(patience));
-        }
         if let Some(weight) = self.weight {
             service = service.weight(weight);
         }
@@ -242,7 +236,14 @@ impl Definition {
             service = service.on_agent_failure(value);
         }
         service = self.tags.into_iter().fold(service, Service::tag);
-        self.meta.into_iter().fold(service, |service, (key, value)| service.meta(key, value))
+        service = self.meta.into_iter().fold(service, |service, (key, value)| service.meta(key, value));
+        if let Some(placement) = self.placement {
+            service = service.meta(PLACEMENT_KEY, placement.as_str());
+        }
+        if let Some(patience) = self.patience {
+            service = service.meta(PATIENCE_KEY, shoal::client::format_duration(patience));
+        }
+        service
     }
 }
 

@@ -8,14 +8,20 @@ use super::stack::{NetworkStack, on_new_thread};
 use crate::proxy::{NameDomain, NameRange, NameSettings, NamesNetwork, serve_names_of_guest};
 use anyhow::Context as _;
 use nix::sched::{CloneFlags, unshare};
+use nix::sys::resource::{Resource, getrlimit};
 use shoal::client::Client;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// Returns the hosts' name server, or why this kernel cannot provide names.
-pub(super) fn try_out() -> anyhow::Result<IpAddr> {
+/// What a host needs for its agent and a few names.
+const FILES_PER_HOST: u64 = 64;
+
+/// Returns the name server for this many hosts, or why this machine cannot give them names.
+pub(super) fn try_out(hosts: usize) -> anyhow::Result<IpAddr> {
+    let ((_, limit), needed) = (getrlimit(Resource::RLIMIT_NOFILE)?, FILES_PER_HOST * hosts as u64);
+    anyhow::ensure!(limit >= needed, "the hard limit of open files is {limit}: expected at least {needed}");
     on_new_thread(|| {
         unshare(CloneFlags::CLONE_NEWNET)?;
         NamesNetwork::create(NameRange::DEFAULT, &[]).map(|_| NameRange::DEFAULT.name_server().ip())

@@ -46,7 +46,7 @@ impl SandboxNamespaces {
             create_user_namespace().context("cannot create a user namespace")?;
             symlink(format!("/proc/{}/ns/user", std::process::id()), self.0.join("user"))?;
         }
-        let name_server = super::names::try_out();
+        let name_server = super::names::try_out(hosts.len());
         if let Ok(address) = name_server {
             fs::write(self.0.join("resolv.conf"), format!("nameserver {address}\n"))?;
         }
