@@ -174,6 +174,21 @@ def test_together_stays_on_its_instance(app, mode):
         db.proxy.reload()
         assert {db.ask() for _ in range(10)} == {chosen}
 
+    session.close()
+    poll("a connection chooses another instance", lambda: db.ask() != chosen)
+
+
+def test_stop_frees_the_port_from_a_successor_that_waits_for_the_agent(app):
+    app.add("web")
+    proxy = start_proxy("--listen", app, "web").proxy
+    app.agent.kill()
+    proxy.process.send_signal(signal.SIGUSR2)
+    poll("the successor has the port", lambda: app.host.run("ss", "-Hltnp", "sport = 9000").count("pid=") >= 4)
+
+    proxy.process.send_signal(signal.SIGTERM)
+
+    proxy.start()
+
 
 @pytest.mark.parametrize("victim", ["leader", "newest"])
 def test_crash_of_the_leader_or_the_newest_process_ends_all_so_that_a_new_start_works(app, web, victim):
