@@ -47,15 +47,19 @@ pub(super) fn fault(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -
     move |error| StartError::Socket { what, path: path.to_owned(), error }
 }
 
-/// Binds `path`. Creates its directory with mode 0700 if it does not exist.
+/// Binds `path`. Creates its directory if it does not exist. Other users may pass through that only if `mode` admits some.
 pub(super) fn claim(
     path: &Path,
     mode: u32,
     group: Option<&SocketGroup>,
 ) -> Result<(UnixListener, SocketFile), StartError> {
     let dir = directory_of(path);
+    let is_new = !dir.exists();
     DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(fault("create directory", dir))?;
     refuse_foreign(dir)?;
+    if is_new && mode & 0o077 != 0 {
+        std::fs::set_permissions(dir, Permissions::from_mode(0o711)).map_err(fault("set the mode of", dir))?;
+    }
     // Without the lock, two agents that start at the same time could both find a stale socket, and the later
     // one would remove the new socket of the earlier one. The lock file is never removed, because that would
     // cause the same race.
@@ -244,5 +248,17 @@ mod tests {
         let error = claim(&path, 0o600, None).expect_err("in the way").to_string();
         assert!(error.contains("is not a socket"), "{error}");
         assert_eq!(std::fs::read(&path).expect("is there"), b"precious");
+    }
+
+    #[test]
+    fn new_directory_lets_the_sockets_group_pass_and_an_existing_one_stays_as_it_is() {
+        let home = tempfile::tempdir().unwrap();
+        let mode_after_claim = |name: &str| {
+            claim(&home.path().join(name).join("agent.sock"), 0o660, None).unwrap();
+            std::fs::metadata(home.path().join(name)).unwrap().mode() & 0o777
+        };
+        DirBuilder::new().mode(0o700).create(home.path().join("old")).unwrap();
+
+        assert_eq!(["new", "old"].map(mode_after_claim), [0o711, 0o700]);
     }
 }
