@@ -28,7 +28,7 @@ pub(crate) trait NodeProgram: Send + 'static {
 
     /// The inputs of a turn have been handled. Among them may be requests for this host's callers, and responses to its own.
     fn exchange_callers(&mut self, mut exchange: CallerExchange<'_>) {
-        exchange.respond(None);
+        exchange.respond(None, |_| Default::default());
     }
 
     /// The host has a new address for one of the program's servers.

@@ -5,7 +5,7 @@ use shoal_protocol::model::NodeKey;
 use shoal_protocol::wire::Frame;
 use shoal_protocol::wire::callers::{
     CallerCoverage, CallerIdentity, CallerKey, CallerPage, CallerQuery, CallerRequest, CallerResponse,
-    CallerRow, CallerSelection, LookupInterface, ServiceHash,
+    CallerRow, CallerSelection, ConnectionRow, LookupInterface, ServiceHash,
 };
 
 const NUMBER: u64 = 0x0123_4567_89ab_cdef;
@@ -17,6 +17,7 @@ pub(super) fn frames() -> Vec<(&'static str, Frame)> {
         request(CallerSelection::ServiceNames),
         request(CallerSelection::InVain),
         response(),
+        connections(),
     ];
     frames.into_iter().map(|frame| (frame.kind(), frame)).collect()
 }
@@ -57,6 +58,26 @@ fn response() -> Frame {
     let page = CallerPage { coverage: Some(coverage), rows: vec![row], next };
     let response = CallerResponse { survey: NUMBER, responder: NodeKey(8), after: None, page };
     Frame::CallersResponse(Box::new(response))
+}
+
+fn connections() -> Frame {
+    let [proxy, cluster, address, node, id] =
+        ["names", "eu", "10.0.0.8:80", "n8", "web-1"].map(str::to_owned);
+    Frame::Connections(vec![ConnectionRow {
+        proxy,
+        cluster,
+        address,
+        node,
+        id,
+        users: vec!["app".to_owned()],
+        is_silent: true,
+        open: 3,
+        opened: 300,
+        failed_attempts: 2,
+        server_resets: 99,
+        proxy_resets: vec![("silent".to_owned(), 4)],
+        error_age_ms: Some(70_000),
+    }])
 }
 
 #[test]

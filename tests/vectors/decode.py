@@ -280,6 +280,14 @@ caller_row = struct(
     is_open=boolean,
     has_returned=boolean,
 )
+connection_row = struct(
+    **dict.fromkeys(["proxy", "cluster", "address", "node", "id"], string),
+    users=listing(string),
+    is_silent=boolean,
+    **dict.fromkeys(["open", "opened", "failed_attempts", "server_resets"], u64),
+    proxy_resets=listing(lambda r: [string(r), u64(r)]),
+    error_age_ms=option(u64),
+)
 caller_response = struct(
     survey=fixed64,
     responder=key,
@@ -329,6 +337,7 @@ FRAMES = {
     38: ("callers_request", caller_request),
     39: ("callers_response", caller_response),
     40: ("readiness", u8),
+    41: ("connections", listing(connection_row)),
 }
 
 

@@ -313,6 +313,7 @@ pub(crate) fn frame(frame: &Frame) -> Value {
         Frame::BranchAck(receipt) => json!({"number": receipt.number, "sent_us": receipt.sent_us}),
         Frame::CallersRequest(request) => callers_request(request),
         Frame::CallersResponse(response) => callers_response(response),
+        Frame::Connections(rows) => json!(rows),
         Frame::Readiness(readiness) => json!(*readiness as u8),
         Frame::Restarting(r) => {
             json!({"key": key(r.key), "epoch": epoch(r.epoch), "grace_ms": r.grace_ms})

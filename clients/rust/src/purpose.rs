@@ -13,6 +13,8 @@ pub enum LookupPurpose {
     Monitor,
     /// To render a template.
     Template,
+    /// To forward connections. The agent records those from the proxy's reports instead.
+    Proxy,
 }
 
 impl Client {
@@ -24,6 +26,7 @@ impl Client {
             LookupPurpose::Call => None,
             LookupPurpose::Monitor => Some("monitor"),
             LookupPurpose::Template => Some("template"),
+            LookupPurpose::Proxy => Some("proxy"),
         };
         Self { transport: Arc::new(self.transport.with_purpose(word)), cluster: self.cluster.clone() }
     }

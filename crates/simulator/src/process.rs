@@ -160,7 +160,7 @@ impl SimProcess for HostProgram {
                 if !is_of_link {
                     agent.handle_datagram(from, bytes, now);
                     agent.switch_keys(now);
-                    agent.callers(now).respond(callers.as_deref());
+                    agent.callers(now).respond(callers.as_deref(), |_| Default::default());
                 }
             }
             Self::Foca(stock) => stock.handle_datagram(bytes, now),

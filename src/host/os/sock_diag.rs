@@ -99,7 +99,7 @@ impl SocketDiag {
 
     /// The user who has connected from `other` to `own`. `None` unless that socket is still open and established, because
     /// the kernel reports user 0 for one that was closed.
-    pub(crate) fn of_tcp(&self, own: SocketAddr, other: SocketAddr) -> io::Result<Option<u32>> {
+    pub fn of_tcp(&self, own: SocketAddr, other: SocketAddr) -> io::Result<Option<u32>> {
         let found = self.find(nix::libc::IPPROTO_TCP, other, own)?;
         Ok(found.filter(|(state, _)| *state == TCP_ESTABLISHED).map(|(_, uid)| uid))
     }

@@ -1,7 +1,7 @@
 //! Finds the *broad* callers, which look up nearly every service.
 //!
-//! Monitors and many proxies do so, and their lookups say nothing about whether a service is needed. They cannot be ignored
-//! either, because a proxy may be the only user of a service.
+//! Monitors and many load balancers do so, and their lookups say nothing about whether a service is needed. They cannot be ignored
+//! either, because a load balancer may be the only user of a service.
 //!
 //! A caller is broad once it has looked up at least 80 % of all services, and at least five. In a cluster with only three or four
 //! services, it must look up all of them.
@@ -22,7 +22,8 @@ pub(super) fn mark_broad(callers: &mut [ListedCaller], view: &View) {
     for (position, caller) in callers.iter().enumerate() {
         // A blocking query begins with a plain one.
         let interface = if caller.interface == "watch" { "http" } else { &caller.interface };
-        if interface != "alias" && caller.asks_own_cluster() {
+        // `shoal proxy` counts only for the services that it has connected to.
+        if !["alias", "proxy"].contains(&interface) && caller.asks_own_cluster() {
             let ListedCaller { node, address, uid, program, parent, caller_service, .. } = caller;
             by_caller
                 .entry((node, interface, address, uid, program, parent, caller_service))

@@ -3,7 +3,7 @@
 use super::query_row_name;
 use crate::core::callers::{CallerCoverage, LookupInterface, MemberCallers, SurveyOutcome};
 use crate::model::{MemberStatus, NodeKey};
-use crate::view::View;
+use crate::view::{Node, View};
 use serde::{Deserialize, Serialize};
 use shoal_types::api::{CallerGap, CoverageGapReason};
 use std::collections::BTreeMap;
@@ -107,6 +107,9 @@ pub(super) fn gaps(
         let name = it.record.name.to_string();
         match it.member.status {
             MemberStatus::Left => add(CoverageGapReason::Left, name, Some(it.since_unix_ms)),
+            MemberStatus::Failed if view.node(&name).is_some_and(|node| is_drained(node)) => {
+                add(CoverageGapReason::InMaintenance, name, None);
+            }
             MemberStatus::Failed => add(CoverageGapReason::Failed, name, None),
             // It has joined or returned since the survey began.
             MemberStatus::Alive | MemberStatus::Suspect => add(CoverageGapReason::NoResponse, name, None),
@@ -125,6 +128,10 @@ pub(super) fn gaps(
     }
     gaps.sort();
     gaps
+}
+
+fn is_drained(node: &Node) -> bool {
+    node.node_checks().any(|check| check.record.id() == shoal_types::NODE_MAINTENANCE)
 }
 
 /// One sentence for each reason.
@@ -151,6 +158,7 @@ fn note(gaps: &[CallerGap], now_unix_ms: u64) -> String {
         }
         CoverageGapReason::NoResponse => format!("did not respond: {names}"),
         CoverageGapReason::Failed => format!("marked failed, and not asked: {names}"),
+        CoverageGapReason::InMaintenance => format!("down in maintenance, and not asked: {names}"),
         CoverageGapReason::NotRecording => {
             format!("not recording (record_callers = false, or an embedded node): {names}")
         }

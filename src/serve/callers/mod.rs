@@ -11,8 +11,10 @@
 
 mod aliases;
 mod breadth;
+mod connections;
 mod coverage;
 mod identities;
+mod proxies;
 mod queries;
 mod recorder;
 pub mod report;
@@ -23,6 +25,7 @@ mod tests;
 
 pub use crate::core::callers::{ANY_CLUSTER, CallerSelection, LookupInterface, REMEMBERED_FOR};
 pub(crate) use identities::{CallerSource, program_name};
+pub(crate) use proxies::ReportRefusal;
 pub use queries::{is_defined, query_row_name};
 pub(crate) use recorder::{CallerRecorder, ObservedLookup, RestoredCallers, WatchRecord};
 pub(crate) use store::{CallerFile, CallerStore};

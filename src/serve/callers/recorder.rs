@@ -17,6 +17,7 @@ use crate::model::Instant;
 use crate::node::clock::Clock;
 use crate::view::{View, ViewReader};
 use nix::unistd::{Uid, User};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -29,6 +30,34 @@ pub(crate) struct ObservedLookup<'a> {
     pub(crate) cluster: &'a str,
     pub(crate) interface: LookupInterface,
     pub(crate) source: CallerSource,
+}
+
+/// What one proxy says about one service.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ProxyUse<'a> {
+    pub(super) service: &'a str,
+    pub(super) cluster: &'a str,
+    pub(super) listen: &'a str,
+    pub(super) uid: Option<u32>,
+    pub(super) address: Option<IpAddr>,
+    pub(super) attempts: u64,
+    /// `None` if the proxy does not follow the service now.
+    pub(super) has_returned: Option<bool>,
+}
+
+impl ProxyUse<'_> {
+    fn lookup(&self) -> ServiceLookup<'_> {
+        let Self { service, cluster, listen, uid, address, attempts, has_returned } = *self;
+        ServiceLookup {
+            service,
+            cluster,
+            interface: LookupInterface::Proxy,
+            caller: CallerIdentity { address, uid, program: "shoal-proxy", parent: listen, service: "" },
+            is_registered: attempts > 0 || has_returned == Some(true),
+            has_returned,
+            is_counted: false,
+        }
+    }
 }
 
 /// What a recorder starts with.
@@ -102,6 +131,15 @@ impl CallerRecorder {
         WatchRecord { recorder: self.clone(), key }
     }
 
+    pub(super) fn record_proxy(&self, usage: &ProxyUse<'_>) {
+        self.change_table(usage.uid, |table| table.record_proxy(&usage.lookup(), usage.attempts, self.now()));
+    }
+
+    pub(super) fn keep_proxy_current(&self, usage: &ProxyUse<'_>) -> WatchRecord {
+        let key = self.change_table(usage.uid, |table| table.open_watch(&usage.lookup(), self.now()));
+        WatchRecord { recorder: self.clone(), key }
+    }
+
     /// Records what the alias checks of this host follow now. Call this before the table is read for a survey.
     pub(super) fn record_aliases(&self) {
         for (follower, target) in aliases::dependencies(&self.0.view.load()) {
@@ -141,10 +179,15 @@ impl CallerRecorder {
             || (["", ANY_CLUSTER].contains(&cluster) && is_defined(view, service));
         let lookup =
             ServiceLookup { service, cluster, interface, caller, is_registered, has_returned, is_counted };
+        self.change_table(caller.uid, |table| write(table, &lookup, now))
+    }
+
+    /// `uid` is the user whose row changes.
+    fn change_table<T>(&self, uid: Option<u32>, change: impl FnOnce(&mut CallerTable) -> T) -> T {
         let mut table = self.table();
         let additions = table.additions();
-        let result = write(&mut table, &lookup, now);
-        let new_user = caller.uid.filter(|uid| !table.knows_user(*uid));
+        let result = change(&mut table);
+        let new_user = uid.filter(|uid| !table.knows_user(*uid));
         new_user.into_iter().for_each(|uid| table.set_user(uid, ""));
         let is_new = table.additions() != additions;
         drop(table);

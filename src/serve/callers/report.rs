@@ -39,7 +39,10 @@ impl FinishedSurvey<'_> {
         let concentration = self.concentration(service, &callers);
         let registered = is_defined(self.view, service);
         let caveat = callers.is_empty().then(|| self.caveat());
-        let result = ServiceCallers { service: service.to_owned(), registered, callers, concentration };
+        let connections =
+            super::connections::by_instance(self.members, service, self.view, self.scope.now_unix_ms);
+        let result =
+            ServiceCallers { service: service.to_owned(), registered, callers, concentration, connections };
         // It would be a mistake to conclude that nobody uses the query.
         let namesake = self.view.query(service).filter(|query| !query.service.eq_ignore_ascii_case(service));
         let gap = |name: &str| CallerGap {

@@ -2,6 +2,7 @@
 //! other agents' surveys.
 
 use super::coverage::UnlistedMembers;
+use super::proxies::ProxyRegistry;
 use super::recorder::CallerRecorder;
 use super::{ANY_SERVICE, lock};
 use crate::core::callers::{
@@ -9,7 +10,7 @@ use crate::core::callers::{
 };
 use crate::model::NodeKey;
 use crate::node::request::RequestError;
-use crate::node::{StepScope, Steps};
+use crate::node::{StepScope, Steps, clock};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
@@ -26,6 +27,7 @@ type AwaitedSurvey = (u64, oneshot::Sender<Vec<MemberCallers>>);
 pub(crate) struct CallerSurveyor {
     own: NodeKey,
     recorder: Option<CallerRecorder>,
+    proxies: ProxyRegistry,
     steps: Steps,
     awaited: Arc<Mutex<Vec<AwaitedSurvey>>>,
 }
@@ -33,7 +35,12 @@ pub(crate) struct CallerSurveyor {
 impl CallerSurveyor {
     /// A host without a `recorder` can still ask the others.
     pub(crate) fn new(own: NodeKey, recorder: Option<CallerRecorder>, steps: Steps) -> Self {
-        Self { own, recorder, steps, awaited: Arc::default() }
+        let proxies = ProxyRegistry::new(recorder.clone(), steps.clone());
+        Self { own, recorder, proxies, steps, awaited: Arc::default() }
+    }
+
+    pub(crate) const fn proxies(&self) -> &ProxyRegistry {
+        &self.proxies
     }
 
     pub(crate) const fn recorder(&self) -> Option<&CallerRecorder> {
@@ -116,8 +123,13 @@ impl CallerSurveyor {
             outcome: SurveyOutcome::NotRecording,
             coverage: None,
             rows: Vec::new(),
+            connections: Vec::new(),
         };
         let Some(recorder) = &self.recorder else { return own };
+        if let CallerSelection::Service(service) = selection {
+            own.connections
+                .extend(self.proxies.records().connections(service, clock::unix_millis()).into_values());
+        }
         recorder.record_aliases();
         let mut after = None;
         while own.outcome != SurveyOutcome::Complete {
@@ -136,7 +148,9 @@ impl CallerSurveyor {
     pub(crate) fn exchange(&self, mut exchange: CallerExchange<'_>) {
         if exchange.has_requests() {
             self.recorder.iter().for_each(CallerRecorder::record_aliases);
-            exchange.respond(self.recorder.as_ref().map(CallerRecorder::table).as_deref());
+            let proxies = self.proxies.records();
+            let table = self.recorder.as_ref().map(CallerRecorder::table);
+            exchange.respond(table.as_deref(), |service| proxies.connections(service, clock::unix_millis()));
         }
         let mut awaited = lock(&self.awaited);
         for (number, reply) in std::mem::take(&mut *awaited) {

@@ -137,7 +137,13 @@ fn member(name: &str, outcome: SurveyOutcome, coverage: Option<CallerCoverage>) 
         is_open: false,
         has_returned: true,
     };
-    MemberCallers { node: NodeName::new(name).unwrap().key(), outcome, coverage, rows: vec![row] }
+    MemberCallers {
+        node: NodeName::new(name).unwrap().key(),
+        outcome,
+        coverage,
+        rows: vec![row],
+        connections: Vec::new(),
+    }
 }
 
 #[tokio::test]

@@ -27,19 +27,29 @@ pub enum LookupInterface {
     Alias = 6,
     /// `shoal consul` runs on the host.
     Consul = 7,
+    /// `shoal proxy` has connected to the service, or waits for it.
+    Proxy = 8,
 }
 
 impl LookupInterface {
     /// Its name in the API.
     pub const fn as_str(self) -> &'static str {
-        ["other", "dns", "http", "xds", "template", "watch", "alias", "consul"][self as usize]
+        ["other", "dns", "http", "xds", "template", "watch", "alias", "consul", "proxy"][self as usize]
     }
 }
 
 impl From<u8> for LookupInterface {
     fn from(number: u8) -> Self {
-        let known =
-            [Self::Dns, Self::Http, Self::Xds, Self::Template, Self::Watch, Self::Alias, Self::Consul];
+        let known = [
+            Self::Dns,
+            Self::Http,
+            Self::Xds,
+            Self::Template,
+            Self::Watch,
+            Self::Alias,
+            Self::Consul,
+            Self::Proxy,
+        ];
         known.into_iter().find(|it| *it as u8 == number).unwrap_or(Self::Other)
     }
 }
@@ -86,6 +96,37 @@ pub struct CallerRow {
     pub is_open: bool,
     /// Whether the last lookup returned an instance.
     pub has_returned: bool,
+}
+
+/// The connections of one proxy to one instance.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConnectionRow {
+    /// `names`, or the proxy's address.
+    pub proxy: String,
+    /// See [`CallerRow::cluster`].
+    pub cluster: String,
+    /// The instance's address and port. Empty for the callers that reached no instance.
+    pub address: String,
+    /// The instance's node.
+    pub node: String,
+    /// The instance's ID.
+    pub id: String,
+    /// Some of the users whose programs have connected.
+    pub users: Vec<String>,
+    /// Whether the proxy has died or hangs.
+    pub is_silent: bool,
+    /// The connections that are open.
+    pub open: u64,
+    /// The connections that the instance has accepted.
+    pub opened: u64,
+    /// The attempts that have failed.
+    pub failed_attempts: u64,
+    /// The connections that the instance has reset.
+    pub server_resets: u64,
+    /// The connections that the proxy has reset, by cause.
+    pub proxy_resets: Vec<(String, u64)>,
+    /// Milliseconds since the last failed attempt or reset.
+    pub error_age_ms: Option<u64>,
 }
 
 /// Identifies a service: see [`ServiceHash::of`].

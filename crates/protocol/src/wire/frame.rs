@@ -6,7 +6,7 @@
 //! The table in this file lists the frames, each with its number, its label in counters, and its body. A number
 //! never changes and is never used again.
 
-use super::callers::{CallerRequest, CallerResponse};
+use super::callers::{CallerRequest, CallerResponse, ConnectionRow};
 use super::codec::{self, Malformed};
 use super::exam::Exam;
 use super::keyring::SharedKeyring;
@@ -168,6 +168,8 @@ frames! {
     39 "callers_response" CallersResponse(body: Box<CallerResponse>);
     /// Sent alongside a [`JoinReply`], unless the sender's catalog is complete.
     40 "readiness" Readiness(body: CatalogReadiness);
+    /// Further rows of the [`CallerResponse`] in the same datagram.
+    41 "connections" Connections(body: Vec<ConnectionRow>);
 }
 
 impl Frame {

@@ -41,7 +41,7 @@ pub struct ListedCaller {
     pub node: String,
     /// That node's zone.
     pub zone: Option<String>,
-    /// `dns`, `http`, `watch`, `xds`, `template` or `alias`.
+    /// `dns`, `http`, `watch`, `xds`, `template`, `alias` or `proxy`.
     pub interface: String,
     /// The address of a TCP or DNS caller.
     pub address: Option<IpAddr>,
@@ -51,15 +51,15 @@ pub struct ListedCaller {
     pub user: Option<String>,
     /// The program of a socket caller, if known.
     pub program: Option<String>,
-    /// The parent of that program, if known.
+    /// The parent of that program, if known. For a proxy, `names` or its address.
     pub parent: Option<String>,
     /// The service that the caller itself provides.
     pub caller_service: Option<String>,
-    /// The number of lookups.
+    /// The number of lookups, or of a proxy's attempts to connect.
     pub count: u64,
     /// The time of the last lookup.
     pub last_unix_ms: u64,
-    /// Whether a watch, subscription or template is open.
+    /// Whether a watch, subscription, template or connection is open.
     pub watching: bool,
     /// Whether the last lookup returned an instance.
     pub returned: bool,
@@ -76,6 +76,13 @@ impl ListedCaller {
     /// The program and its user, or the address.
     pub fn who(&self) -> String {
         let user = self.user.clone().or_else(|| self.uid.map(|uid| format!("uid {uid}")));
+        if self.interface == "proxy" {
+            let owner = user.or_else(|| self.address.map(|address| address.to_string())).unwrap_or_default();
+            return format!(
+                "{} ({owner})",
+                super::describe_proxy(self.parent.as_deref().unwrap_or_default())
+            );
+        }
         match (self.address, user, &self.program) {
             (Some(address), ..) => address.to_string(),
             (None, Some(user), Some(program)) => {
@@ -104,6 +111,9 @@ pub struct ServiceCallers {
     pub callers: Vec<ListedCaller>,
     /// Only in a report on one service: a zone that has too many of its callers.
     pub concentration: Option<ZoneConcentration>,
+    /// The [connections](operations/callers.md#connections) of proxies to each instance. Empty if no proxy has used the service.
+    #[serde(default)]
+    pub connections: Vec<super::ListedConnections>,
 }
 
 /// A zone that has far more of a service's callers than of its instances.
@@ -211,6 +221,7 @@ pub enum CoverageGapReason {
     NotJoined,
     NoResponse,
     Failed,
+    InMaintenance,
     NotRecording,
     Truncated,
     DroppedEntries,

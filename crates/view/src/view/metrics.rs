@@ -179,6 +179,14 @@ pub const METRICS: &[Metric] = &[
     counter("shoal_dns_recursor_failures_total", "failures", "Times that a DNS recursor returned no usable response."),
     counter("shoal_dns_recursions_refused_total", "queries", "DNS queries not forwarded to a recursor because too many were already pending."),
     gauge("shoal_dns_tcp_connections", "connections", "Open DNS connections over TCP."),
+    // The proxies of this host.
+    gauge("shoal_proxies", "proxies", "Proxies on this host that are `running`, or `silent` because they have died or hang.").by(&["state"]),
+    gauge("shoal_proxy_open_connections", "connections", "Connections that this host's proxies have open to a service.").by(&["service"]),
+    counter("shoal_proxy_connections_total", "connections", "Connections of this host's proxies that an instance accepted.").by(&["service"]),
+    counter("shoal_proxy_failed_attempts_total", "attempts", "Attempts to connect that an instance refused, or did not answer within a second.").by(&["service"]),
+    counter("shoal_proxy_refusing_seconds_total", "seconds", "Time for which a proxy accepted no callers, because no instance accepted connections.").by(&["service"]),
+    counter("shoal_proxy_server_resets_total", "connections", "Connections that their server reset.").by(&["service"]),
+    counter("shoal_proxy_resets_total", "connections", "Connections that a proxy reset, by cause.").by(&["service", "cause"]),
     // The pools that clients share.
     gauge("shoal_pool_used", "slots", "How much of a pool that clients share is in use: connections, requests, names or bytes.").by(&["pool"]),
     gauge("shoal_pool_limit", "slots", "Size of a pool that clients share.").by(&["pool"]),

@@ -1,7 +1,8 @@
 //! Tells the record of callers about the lookups that come through the API.
 //!
 //! A client can say why it asks, in the header [`PURPOSE_HEADER`]. `monitor` is not recorded at all, and `template` is recorded
-//! as that interface.
+//! as that interface. `proxy` is not recorded either, because a proxy reports its connections. An older agent takes no reports, and
+//! records the lookups.
 
 use super::Call;
 use super::reply::HttpReply;
@@ -46,7 +47,7 @@ pub(crate) struct RecordedCaller<Recorder> {
 }
 
 impl App {
-    /// `None` if this agent does not record, or if the request comes from a monitor.
+    /// `None` if this agent does not record, or if the request comes from a monitor or a proxy.
     pub(crate) fn recorded(
         &self,
         caller: Caller,
@@ -55,7 +56,7 @@ impl App {
         let recorder = self.callers.recorder()?;
         let purpose = headers.get(&PURPOSE_HEADER).map_or(&[][..], |value| value.as_bytes());
         let is_template = purpose.eq_ignore_ascii_case(b"template");
-        (!purpose.eq_ignore_ascii_case(b"monitor")).then(|| RecordedCaller {
+        (!purpose.eq_ignore_ascii_case(b"monitor") && purpose != b"proxy").then(|| RecordedCaller {
             recorder,
             source: caller.source(),
             is_template,

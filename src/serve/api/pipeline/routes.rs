@@ -17,8 +17,8 @@ use crate::serve::api::reads::startup::CatalogUse;
 use crate::serve::api::shoal::callers::{self, CallerListing};
 use crate::serve::api::shoal::resolve;
 use crate::serve::api::shoal::{
-    claims, diagnostics, drains, history, keyring, metrics, migration, openapi, protect, registrars, routing,
-    services, status, watch,
+    claims, diagnostics, drains, history, keyring, metrics, migration, openapi, protect, proxies, registrars,
+    routing, services, status, watch,
 };
 use crate::serve::api::ui;
 use crate::view::View;
@@ -157,6 +157,8 @@ pub(crate) static ROUTES: &[ApiRoute] = routes! {
     "/v1/shoal/callers/unused"          GET            Callers    Overview Own       Nothing   Local  |call| callers::list(&call, CallerListing::Unused).await;
     "/v1/shoal/callers/missing"         GET            Callers    Overview Own       Nothing   Local  |call| callers::list(&call, CallerListing::Missing).await;
     "/v1/shoal/callers/graph"           GET            Callers    Overview Own       Nothing   Local  |call| callers::list(&call, CallerListing::Graph).await;
+    "/v1/shoal/proxies"                 GET            Read       Nothing  Own       Nothing   Local  |call| proxies::list(&call);
+    "/v1/shoal/proxies/report"          PUT            Read       Nothing  Own       Nothing   Local  |call| proxies::report(call).await;
     "/v1/shoal/callers/template"        PUT            Read       Nothing  Own       Nothing   Local  |call| callers::keep_template_current(call).await;
     "/v1/shoal/stop"                    PUT            Steer      Nothing  Own       Nothing   Local  |call| agent::stop(call).await;
     "/v1/shoal/stop-waiting"            PUT            Steer      Nothing  Own       Nothing   Local  |call| status::stop_waiting(&call).await;

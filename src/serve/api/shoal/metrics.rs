@@ -86,6 +86,7 @@ pub(crate) fn prometheus(app: &App) -> HandlerResult {
     out.value("shoal_reload_failed", u8::from(app.reloaded.failure.load().is_some()));
     app.reloaded.certificates.load_full().expose(&mut out);
     super::protect::expose(&view, &mut out);
+    app.callers.proxies().expose(&mut out);
     app.counts.expose(&mut out);
     app.access.expose(&mut out);
     app.xds.expose(&mut out);

@@ -10,6 +10,7 @@ pub(super) mod metrics;
 pub(super) mod migration;
 pub(super) mod openapi;
 pub(super) mod protect;
+pub(crate) mod proxies;
 pub(super) mod rank_watch;
 pub(super) mod registrars;
 pub(super) mod resolve;

@@ -25,9 +25,9 @@ const RULES: &[(&str, &str, &str)] = &[
          health/service/ health/connect/ health/ingress/ health/node/ health/checks/ health/state/ coordinate/nodes \
          coordinate/node/ coordinate/datacenters status/peers event/list exported-services imported-services peerings \
          shoal/status shoal/members shoal/troubles shoal/watch shoal/changes shoal/history shoal/history/instances \
-         shoal/resolve/ shoal/routing shoal/services shoal/rtt shoal/links shoal/doctor shoal/holders shoal/migration shoal/protect shoal/drains shoal/openapi.json",
+         shoal/resolve/ shoal/routing shoal/services shoal/rtt shoal/links shoal/doctor shoal/holders shoal/migration shoal/protect shoal/drains shoal/proxies shoal/openapi.json",
     ),
-    ("", "read", "shoal/callers/template"),
+    ("", "read", "shoal/callers/template shoal/proxies/report"),
     ("log", "", "agent/monitor"),
     (
         "callers",

@@ -60,7 +60,8 @@ impl Agent {
             );
         }
         if let Some(response) = datagram.frames.callers_response.take() {
-            self.surveys.handle_response(*response, self.members.peers(), &mut self.cx);
+            let connections = std::mem::take(&mut datagram.frames.connections);
+            self.surveys.handle_response(*response, connections, self.members.peers(), &mut self.cx);
         }
         let mut others = std::mem::take(&mut datagram.frames.others);
         for frame in others.drain(..) {

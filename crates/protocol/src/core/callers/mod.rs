@@ -8,6 +8,7 @@
 //! The threads that serve lookups write the table, so it belongs to the program around the agent. That program lends it to
 //! [`CallerExchange::respond`] after datagrams have arrived.
 
+mod connections;
 mod surveys;
 mod table;
 #[cfg(test)]
@@ -15,8 +16,9 @@ mod tests;
 
 pub use crate::wire::callers::{
     CallerCoverage, CallerIdentity, CallerKey, CallerPage, CallerQuery, CallerRow, CallerSelection,
-    LookupInterface, ServiceHash,
+    ConnectionRow, LookupInterface, ServiceHash,
 };
+pub use connections::ConnectionRows;
 pub(crate) use surveys::CallerSurveys;
 pub use surveys::{MemberCallers, SURVEYS_MAX, SurveyOutcome, SurveyState};
 pub use table::{ANY_CLUSTER, CallerSnapshot, CallerTable, REMEMBERED_FOR, ServiceLookup};
@@ -29,7 +31,7 @@ use crate::wire::Frame;
 use crate::wire::callers::CallerResponse;
 
 /// Bytes of a response apart from its rows, at most.
-const RESPONSE_BYTES: usize = 96;
+const RESPONSE_BYTES: usize = 104;
 
 /// Borrows the parts of an agent that surveys need. Send the agent's datagrams afterwards.
 pub struct CallerExchange<'a> {
@@ -61,7 +63,12 @@ impl CallerExchange<'_> {
     }
 
     /// Responds to the members that have asked. Without a table they learn that this host does not record lookups.
-    pub fn respond(&mut self, table: Option<&CallerTable>) {
+    /// `connections` returns what the host's proxies report about a service.
+    pub fn respond(
+        &mut self,
+        table: Option<&CallerTable>,
+        connections: impl Fn(ServiceHash) -> ConnectionRows,
+    ) {
         let cx = &mut *self.cx;
         while let Some(request) = self.surveys.poll_request() {
             // Not the source of the datagram, which anybody can forge.
@@ -77,11 +84,18 @@ impl CallerExchange<'_> {
             }
             let mut datagram = cx.out.datagrams.build(bytes_max);
             let room = datagram.room().saturating_sub(RESPONSE_BYTES);
-            let page =
+            let mut page =
                 table.map(|it| it.page(request.query, request.after, room, cx.now)).unwrap_or_default();
+            let further = match request.query.selection {
+                CallerSelection::Service(service) if table.is_some() => {
+                    connections::next_rows(&mut page, request.after, || connections(service), room)
+                }
+                _ => Vec::new(),
+            };
             let (survey, after) = (request.survey, request.after);
             let response = CallerResponse { survey, responder: cx.own.key(), after, page };
-            let fits = datagram.push(&Frame::CallersResponse(Box::new(response)));
+            let fits = datagram.push(&Frame::CallersResponse(Box::new(response)))
+                && (further.is_empty() || datagram.push(&Frame::Connections(further)));
             debug_assert!(fits, "a page is made to fit");
             cx.out.datagrams.push(super::Outgoing { to, bytes: datagram.finish() });
         }

@@ -8,10 +8,10 @@ use crate::core::context::Cx;
 use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::members::Peers;
 use crate::model::{Instant, NodeKey};
-use crate::wire::Frame;
 use crate::wire::callers::{
-    CallerCoverage, CallerKey, CallerQuery, CallerRequest, CallerResponse, CallerRow,
+    CallerCoverage, CallerKey, CallerQuery, CallerRequest, CallerResponse, CallerRow, ConnectionRow,
 };
+use crate::wire::{Frame, codec};
 use rand::RngExt as _;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -60,6 +60,8 @@ pub struct MemberCallers {
     pub coverage: Option<CallerCoverage>,
     /// Its rows. Their ages count from the end of the survey.
     pub rows: Vec<CallerRow>,
+    /// What its proxies report, in a survey of one service.
+    pub connections: Vec<ConnectionRow>,
 }
 
 /// The state of a survey.
@@ -149,11 +151,12 @@ impl Survey {
         cx.out.datagrams.send(to, &[Frame::For(key), request]);
     }
 
-    fn handle_response(&mut self, response: CallerResponse, now: Instant) {
+    fn handle_response(&mut self, response: CallerResponse, connections: Vec<ConnectionRow>, now: Instant) {
         let CallerResponse { responder: key, after, page, .. } = response;
         // A response to an earlier attempt is as good as any.
         let Some(member) = self.pending.get_mut(&key).filter(|member| member.after == after) else { return };
-        let bytes: usize = page.rows.iter().map(memory_of).sum();
+        let bytes: usize =
+            page.rows.iter().map(memory_of).chain(connections.iter().map(memory_of_connections)).sum();
         if page.coverage.is_none() {
             return self.finish(key, SurveyOutcome::NotRecording, now);
         }
@@ -164,6 +167,7 @@ impl Survey {
         let left_ms = millis(self.deadline.since(now));
         let from_deadline = |row: CallerRow| CallerRow { age_ms: row.age_ms.saturating_add(left_ms), ..row };
         member.result.rows.extend(page.rows.into_iter().map(from_deadline));
+        member.result.connections.extend(connections);
         member.result.coverage = page.coverage;
         if page.next.is_none() {
             return self.finish(key, SurveyOutcome::Complete, now);
@@ -194,6 +198,11 @@ fn memory_of(row: &CallerRow) -> usize {
     size_of::<CallerRow>() + texts.iter().map(|text| text.len()).sum::<usize>()
 }
 
+fn memory_of_connections(row: &ConnectionRow) -> usize {
+    let parts = row.users.len() + row.proxy_resets.len();
+    size_of::<ConnectionRow>() + parts * size_of::<(String, u64)>() + codec::encode(row).len()
+}
+
 /// This agent's surveys, and the requests from those of others.
 pub(crate) struct CallerSurveys {
     surveys: Vec<Survey>,
@@ -211,8 +220,13 @@ impl CallerSurveys {
             return None;
         }
         let pending = |&node: &NodeKey| {
-            let result =
-                MemberCallers { node, outcome: SurveyOutcome::Silent, coverage: None, rows: Vec::new() };
+            let result = MemberCallers {
+                node,
+                outcome: SurveyOutcome::Silent,
+                coverage: None,
+                rows: Vec::new(),
+                connections: Vec::new(),
+            };
             (node, PendingMember { result, after: None, attempts: 0, retry_at: None })
         };
         let number = cx.rng.random();
@@ -271,9 +285,15 @@ impl CallerSurveys {
         }
     }
 
-    pub(crate) fn handle_response(&mut self, response: CallerResponse, peers: &Peers, cx: &mut Cx) {
+    pub(crate) fn handle_response(
+        &mut self,
+        response: CallerResponse,
+        connections: Vec<ConnectionRow>,
+        peers: &Peers,
+        cx: &mut Cx,
+    ) {
         if let Some(survey) = self.surveys.iter_mut().find(|survey| survey.number == response.survey) {
-            survey.handle_response(response, cx.now);
+            survey.handle_response(response, connections, cx.now);
             self.send_due(peers, cx);
         }
     }

@@ -192,6 +192,20 @@ impl CallerTable {
         self.update(lookup, now, |_| {});
     }
 
+    /// Records what a proxy says about a service. `attempts` is its total, or 0 if it has not tried to connect since its start.
+    pub fn record_proxy(&mut self, lookup: &ServiceLookup<'_>, attempts: u64, now: Instant) {
+        let known = self.entries.get(&lookup.key()).map(|entry| (entry.count, entry.last));
+        let is_waiting = lookup.has_returned == Some(false);
+        if known.is_none() && attempts == 0 && !is_waiting {
+            return;
+        }
+        self.update(lookup, now, |entry| match known {
+            Some((count, last)) if !is_waiting && [0, count].contains(&attempts) => entry.last = last,
+            _ if attempts > 0 => entry.count = attempts,
+            _ => {}
+        });
+    }
+
     /// Records a lookup that stays current until [`Self::close_watch`].
     pub fn open_watch(&mut self, lookup: &ServiceLookup<'_>, now: Instant) -> CallerKey {
         self.watches += 1;
@@ -366,7 +380,10 @@ impl CallerTable {
                         && last.is_none_or(|it| it.service != key.service)
                 }
             };
-            if !is_selected || entry.age(now) > query.within_ms || entry.is_expired(now) {
+            // A proxy that has only waited for the service is no caller once the service is there.
+            let is_idle_proxy =
+                entry.interface == LookupInterface::Proxy && entry.count == 0 && entry.has_returned;
+            if !is_selected || is_idle_proxy || entry.age(now) > query.within_ms || entry.is_expired(now) {
                 continue;
             }
             let mut row = self.row(entry, now);

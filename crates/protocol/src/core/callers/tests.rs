@@ -215,8 +215,8 @@ impl Surveying {
                     let response =
                         CallerResponse { survey: number, responder: key(2), after: request.after, page };
                     let LooseParts { cx, members, .. } = &mut self.parts;
-                    self.surveys.handle_response(response.clone(), members.peers(), cx);
-                    self.surveys.handle_response(response, members.peers(), cx);
+                    self.surveys.handle_response(response.clone(), Vec::new(), members.peers(), cx);
+                    self.surveys.handle_response(response, Vec::new(), members.peers(), cx);
                 }
             }
             if let SurveyState::Ended(members) = self.exchange().poll(number) {
@@ -254,7 +254,7 @@ fn only_live_members_get_responses_within_the_budget_of_answers() {
     let mut responses = Vec::new();
     for _ in 0..40 {
         (0..2 * REQUESTS_MAX).for_each(|_| node.receive(request(2), false));
-        node.exchange().respond(Some(&table));
+        node.exchange().respond(Some(&table), |_| ConnectionRows::new());
         let sent = node.sent();
         assert!(sent.len() <= REQUESTS_MAX);
         responses.extend(sent);

@@ -9,7 +9,7 @@ use crate::core::lifecycle::Phase;
 use crate::core::members::{MemberFrames, Peers};
 use crate::model::NodeKey;
 use crate::wire::Dropped;
-use crate::wire::callers::{CallerRequest, CallerResponse};
+use crate::wire::callers::{CallerRequest, CallerResponse, ConnectionRow};
 use crate::wire::codec::Malformed;
 use crate::wire::datagram::Frames;
 use crate::wire::frame::{Digest, Frame, Held, Record};
@@ -53,6 +53,7 @@ pub(crate) struct SortedFrames {
     pub(crate) branch_ack: Option<BranchReceipt>,
     pub(crate) callers_request: Option<CallerRequest>,
     pub(crate) callers_response: Option<Box<CallerResponse>>,
+    pub(crate) connections: Vec<ConnectionRow>,
     /// How ready the agent is that admits this node, if it says so.
     pub(crate) readiness: Option<CatalogReadiness>,
     /// The frames that stand for themselves.
@@ -83,6 +84,7 @@ impl SortedFrames {
         (self.callers_request, self.callers_response, self.has_packed) = (None, None, false);
         self.members.updates.clear();
         self.ages.clear();
+        self.connections.clear();
         self.others.clear();
     }
 
@@ -182,6 +184,7 @@ impl PeerTransport {
                 Frame::BranchAck(receipt) => sorted.branch_ack = Some(receipt),
                 Frame::CallersRequest(request) => sorted.callers_request = Some(request),
                 Frame::CallersResponse(response) => sorted.callers_response = Some(response),
+                Frame::Connections(rows) => sorted.connections = rows,
                 Frame::Readiness(readiness) => sorted.readiness = Some(readiness),
                 Frame::Held(held) => sorted.held = Some(held),
                 // One at most, so that a small datagram cannot contain much more work than a full plain one.
