@@ -40,7 +40,10 @@ pub(super) type ProxyHandover = BTreeMap<String, InheritedService>;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum LeaderMessage {
     /// The first message. The leader does not read the [`ProxyHandover`], which may have fields that it does not know.
-    TakeOver(serde_json::Value),
+    TakeOver {
+        run: u64,
+        handover: serde_json::Value,
+    },
     Order(ProxyOrder),
     Describe,
     /// No earlier process has a connection any longer.

@@ -5,6 +5,7 @@ use super::names::NameRange;
 use super::outage::{InstanceTestResult, OutageWatch};
 use super::placement::ConnectionPlacer;
 use super::routes::{ServiceRoutes, WriterRole};
+use super::tally::ServiceTally;
 use shoal::client::Endpoint;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -27,6 +28,7 @@ pub(super) struct Destinations {
     pub(super) agent_heard: Instant,
     pub(super) placer: ConnectionPlacer,
     pub(super) outage: OutageWatch,
+    pub(super) tally: ServiceTally,
     pub(super) addresses: InstanceAddresses,
     /// The ports other than an instance's default one that callers have used. The service is up while any of them accepts.
     used_ports: BTreeSet<u16>,
@@ -37,6 +39,7 @@ impl Destinations {
     pub(super) fn new(
         routes: ServiceRoutes,
         placer: ConnectionPlacer,
+        tally: ServiceTally,
         own: OwnAddresses,
         errands: ErrandSender,
         now: Instant,
@@ -47,6 +50,7 @@ impl Destinations {
             agent_heard: now,
             placer,
             outage: OutageWatch::default(),
+            tally,
             used_ports: BTreeSet::new(),
             addresses,
             errands,

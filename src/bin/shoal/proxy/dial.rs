@@ -11,6 +11,7 @@ use super::listener::CallerOrigin;
 use super::placement::LoadShare;
 use super::routes::PeerAddress;
 use super::sockets::{begin_handshake, limit_source_ports, nonblocking_socket, prepare};
+use super::tally::ConnectionError;
 use mio::event::Event;
 use mio::net::TcpStream;
 use shoal::client::Endpoint;
@@ -101,7 +102,11 @@ impl PendingDial {
             Ok(Some(local)) => Ok(local),
             Err(error) => Err(error),
         };
-        let DialAttempt { stream, endpoint, target, is_avoided, load, .. } = self.attempts[number].take()?;
+        let DialAttempt { stream, endpoint, target, is_avoided, is_overdue, load, .. } =
+            self.attempts[number].take()?;
+        if local.is_err() && !is_overdue {
+            to.tally.note_error(Some(&endpoint), ConnectionError::FailedAttempt);
+        }
         let local = local.inspect_err(|error| self.note_failure(&endpoint, target, error, to)).ok()?;
         if is_avoided {
             to.routes.balancer.note_recovery(&endpoint);
@@ -151,6 +156,7 @@ impl PendingDial {
             {
                 to.routes.balancer.note_failure(&attempt.endpoint);
                 to.outage.note_doubt();
+                to.tally.note_error(Some(&attempt.endpoint), ConnectionError::FailedAttempt);
                 attempt.is_avoided = true;
             }
         }
@@ -252,7 +258,10 @@ impl PendingDial {
                     load,
                 });
             }
-            Err(error) => self.note_failure(&endpoint, target, &error, to),
+            Err(error) => {
+                to.tally.note_error(Some(&endpoint), ConnectionError::FailedAttempt);
+                self.note_failure(&endpoint, target, &error, to);
+            }
         }
         true
     }

@@ -8,6 +8,7 @@ use super::peers::ReplacementState;
 use super::routes::{PeerAddress, PeerStanding};
 use super::rules::ResetCause;
 use super::session::ProxySession;
+use super::tally::ConnectionError;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -50,6 +51,7 @@ impl Failovers {
         if cause.needs_replacement() && (replacement.is_none() || is_outdated) {
             return false;
         }
+        to.tally.note_error(Some(&peer.endpoint), ConnectionError::ProxyReset(cause.label()));
         if cause == ResetCause::Silent {
             to.routes.balancer.note_failure(&peer.endpoint);
             to.placer.release(&peer.address);

@@ -104,6 +104,10 @@ impl ServiceFollower {
         Some(updated.map(drop))
     }
 
+    pub(super) const fn client(&self) -> &Client {
+        &self.client
+    }
+
     pub(crate) fn instances(&self) -> &[RankedInstance] {
         &self.instances
     }
@@ -113,7 +117,9 @@ impl ServiceFollower {
     }
 
     pub(super) fn routes(&self) -> ServiceRoutes {
-        self.routes.clone()
+        let mut routes = self.routes.clone();
+        routes.subject = (self.service.name.clone(), self.service.cluster.clone());
+        routes
     }
 
     /// Never returns. `on_change` is called after each change of the service.

@@ -18,6 +18,7 @@ use super::peers::ProxyPeers;
 use super::placement::ConnectionPlacer;
 use super::routes::{PeerAddress, ServiceRoutes};
 use super::session::{ProxySession, SWEEP_EVERY};
+use super::tally::{ConnectionError, ServiceTally};
 use super::transfer::TransferSpace;
 use mio::event::Event;
 use mio::{Events, Interest, Poll, Token, Waker};
@@ -70,6 +71,7 @@ pub(super) struct ForwarderPlan {
     pub(super) rules: ForwardingRules,
     pub(super) inherited: InheritedService,
     pub(super) budget: ConnectionBudget,
+    pub(super) tally: ServiceTally,
     pub(super) log: ProxyLog,
 }
 
@@ -117,7 +119,7 @@ enum OutageReport {
 pub(super) fn start(
     mut plan: ForwarderPlan,
     errands: ErrandSender,
-) -> io::Result<(ForwarderInputs, oneshot::Receiver<io::Result<()>>)> {
+) -> io::Result<(ForwarderInputs, oneshot::Receiver<io::Result<ServiceTally>>)> {
     let (poll, (sender, inputs)) = (Poll::new()?, mpsc::channel());
     let handle = ForwarderInputs {
         sender,
@@ -130,13 +132,13 @@ pub(super) fn start(
     plan.listener.register(poll.registry(), LISTENER)?;
     let ((ended, result), turns) = (oneshot::channel(), handle.turns.clone());
     let run = move || Forwarder::new(poll, plan, errands).run(&inputs, &turns);
-    std::thread::Builder::new().name("shoal-forward".to_owned()).spawn(move || ended.send(run()))?;
+    std::thread::Builder::new().name("shoal-forward".to_owned()).spawn(move || drop(ended.send(run())))?;
     Ok((handle, result))
 }
 
 impl Forwarder {
     fn new(poll: Poll, plan: ForwarderPlan, errands: ErrandSender) -> Self {
-        let ForwarderPlan { listener, private_diag, routes, rules, inherited, budget, log } = plan;
+        let ForwarderPlan { listener, private_diag, routes, rules, inherited, budget, tally, log } = plan;
         let (now, diag) = (Instant::now(), SocketDiag::open());
         // gVisor lacks this socket, which tells it from Linux.
         let space = TransferSpace::new(diag.is_ok());
@@ -150,7 +152,7 @@ impl Forwarder {
             if routes.candidates.is_empty() { OutageReport::AtStart } else { OutageReport::Nothing };
         let placer = ConnectionPlacer::new(rules.placement, inherited.kept.as_ref(), &routes);
         let mut destinations =
-            Destinations::new(routes, placer, listener.own_addresses(), errands.clone(), now);
+            Destinations::new(routes, placer, tally, listener.own_addresses(), errands.clone(), now);
         if let Some(down_for) = inherited.down_for {
             destinations.watch_for_outage(now);
             destinations.outage.inherit_outage(now - down_for.min(OUTAGE_WAIT));
@@ -178,14 +180,18 @@ impl Forwarder {
     }
 
     /// Returns once the proxy has stopped, or has retired and has no connection left.
-    fn run(mut self, inputs: &mpsc::Receiver<ForwarderInput>, turns: &TurnCounter) -> io::Result<()> {
+    fn run(
+        mut self,
+        inputs: &mpsc::Receiver<ForwarderInput>,
+        turns: &TurnCounter,
+    ) -> io::Result<ServiceTally> {
         let (mut events, mut now) = (Events::with_capacity(1_024), Instant::now());
         loop {
             self.update_port(now);
             let is_done = self.listener.is_closed() && self.connections.is_empty();
             if is_done || self.stop.is_some_and(|stop| now >= stop.connections) {
                 self.report_undelivered_callers();
-                return Ok(());
+                return Ok(self.finish(now));
             }
             let timeout = self.next_turn(now).map(|at| at - now);
             self.budget.publish(self.connections.len());
@@ -216,6 +222,27 @@ impl Forwarder {
         }
     }
 
+    /// Resets the connections that are left.
+    fn finish(mut self, now: Instant) -> ServiceTally {
+        for connection in self.connections.drain() {
+            let endpoint = match &connection {
+                ProxyConnection::Open(session, _) => Some(&session.peer.endpoint),
+                ProxyConnection::Dialing(_) => None,
+                ProxyConnection::Closed => continue,
+            };
+            self.destinations.tally.note_error(endpoint, ConnectionError::ProxyReset("stop"));
+        }
+        self.destinations.tally.note_refusing(false, now);
+        self.copy_tally(now)
+    }
+
+    fn copy_tally(&mut self, now: Instant) -> ServiceTally {
+        let to = &mut self.destinations;
+        let why = to.outage.last_failure().unwrap_or_else(|| to.why_empty(now)).to_owned();
+        to.tally.update(&self.peers, (&to.routes, &why), now);
+        to.tally.clone()
+    }
+
     fn report_undelivered_callers(&self) {
         let connections = self.connections.iter().map(|(_, connection)| connection);
         let count =
@@ -242,11 +269,12 @@ impl Forwarder {
     /// Makes the port follow the service's outages, and closes it for a stop.
     fn update_port(&mut self, now: Instant) {
         if self.listener.is_closed() {
-            return;
+            return self.destinations.tally.note_refusing(false, now);
         }
         self.destinations.watch_for_outage(now);
         self.report_outage(now);
         let wanted = self.destinations.outage.port_state(now);
+        self.destinations.tally.note_refusing(wanted != PortAdmission::Open, now);
         if self.stop.is_some_and(|stop| {
             now >= stop.port || self.connections.is_empty() || wanted != PortAdmission::Open
         }) {
@@ -328,9 +356,12 @@ impl Forwarder {
         }
         let count = self.connections.len();
         if !self.budget.has_room(count) {
-            self.complain(now, || {
-                format!("{count} connections are open, so further ones wait: raise the limit of open files")
-            });
+            if self.may_complain(now) {
+                let line = format!(
+                    "{count} connections are open, so further ones wait: raise the limit of open files"
+                );
+                self.log.problem("files", line);
+            }
             return None;
         }
         let token = Token(self.connections.vacant_key() * TOKENS_PER_CONNECTION);
@@ -398,6 +429,7 @@ impl Forwarder {
             Ok(false) => {}
             Err(why) => {
                 self.close(number);
+                self.destinations.tally.note_error(None, ConnectionError::ProxyReset("no-instance"));
                 self.complain(now, || format!("resetting new connections: {why}"));
             }
         }
@@ -408,6 +440,8 @@ impl Forwarder {
         let ProxyConnection::Dialing(dial) = std::mem::replace(connection, ProxyConnection::Closed) else {
             return;
         };
+        let caller = (&dial.caller.end.stream, &dial.caller.origin);
+        self.destinations.tally.note_open(&server.endpoint, caller, self.diag.as_ref());
         let session =
             ProxySession::new(dial.caller.end, server, &mut self.peers, &self.destinations.routes, now);
         *connection = ProxyConnection::Open(Box::new(session), attempt);
@@ -417,6 +451,9 @@ impl Forwarder {
         let Some(ProxyConnection::Open(session, _)) = self.connections.get_mut(number) else { return };
         let had_lost_reader = session.link.has_lost_its_reader();
         let state = session.link.pump(&mut self.space);
+        if session.link.has_server_aborted() && !std::mem::replace(&mut session.is_reset_counted, true) {
+            self.destinations.tally.note_error(Some(&session.peer.endpoint), ConnectionError::ServerReset);
+        }
         if !had_lost_reader && session.link.has_lost_its_reader() {
             // Such a caller reconnects and writes without waiting for a response, so it must not be the one that finds an outage.
             self.destinations.outage.note_doubt();
@@ -437,6 +474,7 @@ impl Forwarder {
     fn close(&mut self, number: usize) {
         self.connections[number] = ProxyConnection::Closed;
         self.closed.push(number);
+        self.destinations.tally.note_change();
     }
 
     fn free_closed(&mut self) {
@@ -449,6 +487,7 @@ impl Forwarder {
             ForwarderInput::AgentResponded(Some(routes)) => {
                 self.peers.edit_verdicts(|peer, verdict| verdict.update(peer, &routes, now));
                 self.destinations.placer.note_routes(&routes);
+                self.destinations.tally.note_change();
                 (self.destinations.routes, self.destinations.agent_heard) = (*routes, now);
             }
             ForwarderInput::AgentFailed => {
@@ -486,6 +525,7 @@ impl Forwarder {
                 respond.send(self.connections.is_empty()).ok();
                 return;
             }
+            ForwarderInput::CopyTally(respond) => return drop(respond.send(self.copy_tally(now))),
             ForwarderInput::Describe(respond) => {
                 let to = &self.destinations;
                 let service = InheritedService {
@@ -533,9 +573,15 @@ impl Forwarder {
     }
 
     fn complain(&mut self, now: Instant, line: impl FnOnce() -> String) {
-        if self.complained_at.is_none_or(|at| now >= at + COMPLAIN_EVERY) {
-            self.complained_at = Some(now);
+        if self.may_complain(now) {
             self.log.line(line());
         }
+    }
+
+    fn may_complain(&mut self, now: Instant) -> bool {
+        self.complained_at.take_if(|at| now >= *at + COMPLAIN_EVERY);
+        let may = self.complained_at.is_none();
+        self.complained_at.get_or_insert(now);
+        may
     }
 }

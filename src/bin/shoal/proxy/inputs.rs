@@ -4,6 +4,7 @@ use super::channel::{InheritedService, ProxyOrder};
 use super::errands::PeerAnswer;
 use super::outage::InstanceTestResult;
 use super::routes::{PeerAddress, ServiceRoutes};
+use super::tally::ServiceTally;
 use mio::Waker;
 use shoal::client::Endpoint;
 use std::net::IpAddr;
@@ -31,6 +32,7 @@ pub(super) enum ForwarderInput {
     /// Ends the forwarder if it has no connection. The response says whether it ends.
     RetireIfIdle(oneshot::Sender<bool>),
     Describe(oneshot::Sender<InheritedService>),
+    CopyTally(oneshot::Sender<ServiceTally>),
 }
 
 #[derive(Debug, Clone)]

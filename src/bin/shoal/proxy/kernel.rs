@@ -35,6 +35,11 @@ impl ConnectionDiag {
         diag.progress(stream.local_addr().ok()?, stream.peer_addr().ok()?).ok()?
     }
 
+    /// The user of a caller on this host, while its socket is open.
+    pub(super) fn caller_user(&self, stream: &TcpStream, origin: &CallerOrigin) -> Option<u32> {
+        self.host.of_tcp(origin.dialled.or_else(|| stream.local_addr().ok())?, origin.address).ok()?
+    }
+
     /// Whether a process of this host still has the caller's socket.
     pub(super) fn has_caller_socket(&self, stream: &TcpStream, origin: &CallerOrigin) -> bool {
         let dialled = origin.dialled.or_else(|| stream.local_addr().ok());

@@ -35,6 +35,8 @@ const RETIRED_MAX: usize = 8;
 /// A successor that has not exited this long after its stop's deadline is killed.
 const KILL_AFTER: Duration = Duration::from_secs(1);
 
+const RELOAD_TOPIC: &str = "reload";
+
 enum SuccessorEvent {
     Message(SuccessorMessage),
     Exited(io::Result<ExitStatus>),
@@ -51,6 +53,8 @@ struct PendingReload {
 
 pub(super) struct ProxyLeader<'a> {
     services: &'a ProxyServices,
+    /// Identifies this start of the proxy in reports.
+    run: u64,
     store: Arc<SocketStore>,
     /// By process ID. Dropping a sender kills that process.
     successors: BTreeMap<u32, mpsc::UnboundedSender<LeaderMessage>>,
@@ -67,13 +71,14 @@ impl<'a> ProxyLeader<'a> {
     /// Returns when `work` and all successors have ended.
     pub(super) async fn run(
         services: &'a ProxyServices,
-        store: Arc<SocketStore>,
+        (run, store): (u64, Arc<SocketStore>),
         work: impl Future<Output = io::Result<()>>,
         (mut stops, mut reloads): (StopSignals, mpsc::UnboundedReceiver<Signal>),
     ) -> io::Result<()> {
         let ((events, mut received), successors) = (mpsc::unbounded_channel(), BTreeMap::new());
         let mut leader = Self {
             services,
+            run,
             store,
             successors,
             events,
@@ -165,7 +170,7 @@ impl<'a> ProxyLeader<'a> {
             return;
         }
         if self.successors.len() > RETIRED_MAX {
-            return self.report(format!(
+            return self.report_failure(format!(
                 "not reloading, because {RETIRED_MAX} earlier processes still have connections; restart the proxy when that suits you"
             ));
         }
@@ -183,7 +188,7 @@ impl<'a> ProxyLeader<'a> {
     fn start_successor(&mut self, handover: serde_json::Value) {
         match self.spawn() {
             Ok(id) => {
-                self.send(id, LeaderMessage::TakeOver(handover));
+                self.send(id, LeaderMessage::TakeOver { run: self.run, handover });
                 self.reload = self.reload.map(|reload| PendingReload { successor: Some(id), ..reload });
             }
             Err(error) => self.give_up_reload(&format!("the program cannot be started: {error}")),
@@ -229,7 +234,10 @@ impl<'a> ProxyLeader<'a> {
                 self.order(self.serving, ProxyOrder::Lead);
             }
         }
-        self.report(format!("reloaded: process {id} of version {version} accepts new connections"));
+        let line = format!("reloaded: process {id} of version {version} accepts new connections");
+        sd_notify::notify(&[NotifyState::Status(&line)]).ok();
+        self.services.log.end_problem(RELOAD_TOPIC);
+        self.services.log.line(line);
         if self.reload.take().is_some_and(|reload| reload.is_repeated) {
             self.begin_reload().await;
         }
@@ -245,7 +253,7 @@ impl<'a> ProxyLeader<'a> {
     fn give_up_reload(&mut self, why: &str) {
         self.abandon_reload();
         self.order(self.serving, ProxyOrder::Lead);
-        self.report(format!("cannot reload, so the previous process keeps serving: {why}"));
+        self.report_failure(format!("cannot reload, so the previous process keeps serving: {why}"));
     }
 
     fn fail(&mut self, error: io::Error) {
@@ -276,9 +284,9 @@ impl<'a> ProxyLeader<'a> {
         }
     }
 
-    /// `systemctl status` shows the latest of these lines.
-    fn report(&self, line: String) {
+    /// `systemctl status` and the doctor show it.
+    fn report_failure(&self, line: String) {
         sd_notify::notify(&[NotifyState::Status(&line)]).ok();
-        self.services.log.line(line);
+        self.services.log.problem(RELOAD_TOPIC, line);
     }
 }

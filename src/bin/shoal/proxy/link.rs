@@ -184,6 +184,12 @@ impl ByteLink {
         }
     }
 
+    /// Whether the server has reset a connection on which its caller could still expect something. A server that writes to a caller
+    /// that has gone gets a reset itself, and does not count.
+    pub(super) const fn has_server_aborted(&self) -> bool {
+        self.server.has_aborted() && !self.caller.is_broken
+    }
+
     /// Whether the server has ended the connection first, and has never sent a byte.
     pub(super) const fn has_lost_its_reader(&self) -> bool {
         self.server.is_exhausted && !self.server.has_sent_bytes && !self.caller.has_ended()

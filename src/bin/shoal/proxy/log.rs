@@ -1,14 +1,18 @@
 //! Writes the proxy's log on a thread of its own, so that a reader who stalls delays neither a byte nor a failover.
 
 use crate::console::output::Output;
+use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 /// Further lines are dropped.
 const LINES_MAX: usize = 256;
+/// How long the doctor hears of a problem.
+const PROBLEM_LASTS: Duration = Duration::from_hours(1);
 const FINISH_WITHIN: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone)]
@@ -16,7 +20,11 @@ pub(super) struct ProxyLog {
     entries: SyncSender<LogEntry>,
     /// Stands before each line.
     subject: Arc<str>,
+    problems: Arc<Mutex<ProblemsByTopic>>,
 }
+
+/// The latest line about each topic, with its time.
+type ProblemsByTopic = BTreeMap<&'static str, (Instant, String)>;
 
 #[derive(Debug)]
 enum LogEntry {
@@ -39,17 +47,39 @@ impl ProxyLog {
                 }
             }
         })?;
-        Ok(Self { entries, subject: "".into() })
+        Ok(Self { entries, subject: "".into(), problems: Arc::default() })
     }
 
     /// The same log, for the lines about one name.
     pub(super) fn about(&self, name: &str) -> Self {
-        Self { entries: self.entries.clone(), subject: format!("{name}: ").into() }
+        Self { subject: format!("{name}: ").into(), ..self.clone() }
     }
 
     pub(super) fn line(&self, mut line: String) {
         line.insert_str(0, &self.subject);
         self.entries.try_send(LogEntry::Line(line)).ok();
+    }
+
+    /// Logs something that an operator has to fix, and keeps it for the doctor.
+    pub(super) fn problem(&self, topic: &'static str, line: String) {
+        self.topics().insert(topic, (Instant::now(), format!("{}{line}", self.subject)));
+        self.line(line);
+    }
+
+    pub(super) fn end_problem(&self, topic: &str) {
+        self.topics().remove(topic);
+    }
+
+    pub(super) fn problems(&self) -> Vec<String> {
+        self.topics()
+            .values()
+            .filter(|(at, _)| at.elapsed() < PROBLEM_LASTS)
+            .map(|(_, line)| line.clone())
+            .collect()
+    }
+
+    fn topics(&self) -> MutexGuard<'_, ProblemsByTopic> {
+        self.problems.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits a moment for the last lines.

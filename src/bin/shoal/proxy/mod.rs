@@ -10,7 +10,7 @@
 //! | thread | does | in |
 //! |---|---|---|
 //! | a forwarder for each service | everything about connections; it never waits | [`forwarder`], [`listener`], [`outage`], [`dial`], [`session`], [`link`], [`failover`] |
-//! | the main thread | everything that can wait: the agent, name servers, tests of instances | [`services`], [`follower`], [`hangs`], [`flaws`], [`errands`] |
+//! | the main thread | everything that can wait: the agent, name servers, tests of instances | [`services`], [`follower`], [`hangs`], [`flaws`], [`errands`], [`reporter`] |
 //! | the log | standard error, which can block | [`log`] |
 
 mod budget;
@@ -37,6 +37,7 @@ mod peers;
 mod placement;
 mod port;
 mod process;
+mod reporter;
 mod routes;
 mod rules;
 mod services;
@@ -44,6 +45,7 @@ mod session;
 mod silence;
 mod sockets;
 mod store;
+mod tally;
 mod transfer;
 
 pub(crate) use follower::{ProxiedService, ServiceFollower};

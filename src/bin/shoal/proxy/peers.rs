@@ -183,6 +183,10 @@ impl ProxyPeers {
         self.0.get(address)
     }
 
+    pub(super) fn connections_to(&self, address: &PeerAddress) -> usize {
+        self.get(address).map_or(0, |peer| Rc::strong_count(peer) - 1)
+    }
+
     /// For a new connection.
     pub(super) fn share(
         &mut self,

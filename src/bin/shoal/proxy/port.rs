@@ -4,6 +4,7 @@ use super::follower::ServiceFollower;
 use super::forwarder::ForwardingRules;
 use super::listener::ProxyListener;
 use super::process::ProxyProcess;
+use super::reporter::ProxyIdentity;
 use super::services::PreparedService;
 use super::store::{SocketKey, SocketStore};
 use std::io;
@@ -29,8 +30,11 @@ pub(crate) async fn serve_port(
     if services.inherited(&label).is_some_and(|service| service.has_instances) {
         follower.insist().await;
     }
+    let identity =
+        ProxyIdentity { client: follower.client().clone(), listen: label.clone(), names: Box::new(|| None) };
     let service =
         PreparedService { label, listener, private_diag: None, follower, log: services.log.clone() };
-    let serve = async { process.run(&services, services.start(service, |_| {})?, on_start).await };
+    let serve =
+        async { process.run((&services, identity), services.start(service, |_| {})?, on_start).await };
     LocalSet::new().run_until(serve).await
 }

@@ -5,10 +5,12 @@ use super::channel::{LeaderMessage, ProcessChannel, ProxyHandover, ProxyOrder, S
 use super::forwarder::ForwardingRules;
 use super::leader::ProxyLeader;
 use super::log::ProxyLog;
+use super::reporter::{ProxyIdentity, ProxyReporter};
 use super::services::{CHECK_EVERY, ProxyServices};
 use super::store::{SocketSource, SocketStore};
 use crate::console::signals::signals_of;
 use nix::sys::signal::Signal;
+use shoal_types::api::ProxyPhase;
 use std::io;
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
@@ -42,6 +44,7 @@ pub(crate) struct ProxyProcess {
     /// `None` in the leader.
     leader: Option<ProcessChannel>,
     handover: ProxyHandover,
+    run: u64,
     store: Option<Arc<SocketStore>>,
 }
 
@@ -49,13 +52,25 @@ impl ProxyProcess {
     pub(crate) async fn begin(is_successor: bool) -> io::Result<Self> {
         let reloads = signals_of(&[Signal::SIGUSR2])?;
         if !is_successor {
-            return Ok(Self { reloads, leader: None, handover: ProxyHandover::new(), store: None });
+            return Ok(Self {
+                reloads,
+                leader: None,
+                run: rand::random(),
+                handover: ProxyHandover::new(),
+                store: None,
+            });
         }
         let mut leader = ProcessChannel::new(io::stdin().as_fd().try_clone_to_owned()?.into())?;
-        let Some(LeaderMessage::TakeOver(handover)) = leader.receive().await else {
+        let Some(LeaderMessage::TakeOver { run, handover }) = leader.receive().await else {
             return Err(io::Error::other("only a running proxy can start a successor"));
         };
-        Ok(Self { reloads, leader: Some(leader), handover: serde_json::from_value(handover)?, store: None })
+        Ok(Self {
+            reloads,
+            leader: Some(leader),
+            run,
+            handover: serde_json::from_value(handover)?,
+            store: None,
+        })
     }
 
     pub(crate) const fn is_successor(&self) -> bool {
@@ -84,7 +99,7 @@ impl ProxyProcess {
     /// `work` ends with the last forwarder. The leader calls `on_start` once it handles signals.
     pub(super) async fn run(
         self,
-        services: &ProxyServices,
+        (services, identity): (&ProxyServices, ProxyIdentity),
         work: impl Future<Output = io::Result<()>>,
         on_start: impl FnOnce(),
     ) -> io::Result<()> {
@@ -95,14 +110,26 @@ impl ProxyProcess {
             services.finish_errands().await;
             Ok(())
         };
-        let result = match self.leader {
-            Some(leader) => follow_leader(leader, services, work, stops).await,
-            None => {
-                on_start();
-                let store = self.store.expect("the leader has got its sockets from its store");
-                ProxyLeader::run(services, store, work, (stops, self.reloads)).await
+        let (is_leader, mut reporter) =
+            (self.leader.is_none(), ProxyReporter::new(services, identity, self.run));
+        let serve = async {
+            match self.leader {
+                Some(leader) => follow_leader(leader, services, work, stops).await,
+                None => {
+                    on_start();
+                    let store = self.store.expect("the leader has got its sockets from its store");
+                    ProxyLeader::run(services, (self.run, store), work, (stops, self.reloads)).await
+                }
             }
         };
+        let result = tokio::select! {
+            result = serve => result,
+            never = reporter.report_regularly() => match never {},
+        };
+        // Only the leader knows whether the whole proxy ends in good order.
+        reporter
+            .report_end(if is_leader && result.is_ok() { ProxyPhase::Stopped } else { ProxyPhase::Ended })
+            .await;
         services.log.flush().await;
         result
     }
@@ -129,7 +156,7 @@ async fn follow_leader(
                 Some(LeaderMessage::Order(order)) => services.order(order),
                 Some(LeaderMessage::Describe) => leader.send(&SuccessorMessage::Described(services.describe().await)).await,
                 Some(LeaderMessage::Alone) => services.note_alone(),
-                Some(LeaderMessage::TakeOver(_)) => {}
+                Some(LeaderMessage::TakeOver { .. }) => {}
                 // The proxy that replaces it needs the ports.
                 None => return Err(io::Error::other("the proxy's first process has ended")),
             },

@@ -84,6 +84,8 @@ pub(super) enum WriterRole {
 /// One version of the service.
 #[derive(Debug, Clone)]
 pub(super) struct ServiceRoutes {
+    /// The service, and the cluster in which it is looked up.
+    pub(super) subject: (String, Option<String>),
     pub(super) balancer: Balancer,
     /// All that the balancer can choose from, with one instance for each address.
     pub(super) candidates: Arc<[Endpoint]>,
@@ -103,6 +105,7 @@ impl ServiceRoutes {
     /// Before the agent has responded.
     pub(super) fn empty(service: &str) -> Self {
         Self {
+            subject: (service.to_owned(), None),
             balancer: Balancer::fixed(service, &[]),
             candidates: Arc::default(),
             standings: BTreeMap::new(),
@@ -166,6 +169,7 @@ impl ServiceRoutes {
         Self {
             balancer,
             named_ports,
+            subject: self.subject.clone(),
             placement,
             patience,
             candidates: candidates.into(),
@@ -199,6 +203,10 @@ impl ServiceRoutes {
     /// A port that the name selects wins over the dialled one.
     pub(super) fn ignore_dialled_ports(&mut self) {
         self.named_ports.clear();
+    }
+
+    pub(super) fn has_peer(&self, peer: &PeerAddress) -> bool {
+        self.standings.contains_key(peer)
     }
 
     pub(super) fn has_peers(&self) -> bool {

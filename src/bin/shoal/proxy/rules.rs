@@ -48,6 +48,19 @@ impl ResetCause {
         }
     }
 
+    /// One of `RESET_CAUSES`.
+    pub(super) const fn label(self) -> &'static str {
+        match self {
+            Self::SilentAndExcluded | Self::Silent | Self::Severed | Self::Abandoned => "silent",
+            Self::Hung => "hung",
+            Self::Flawed(InstanceFlaw::Critical) => "critical",
+            Self::Flawed(InstanceFlaw::Standby) => "standby",
+            Self::Flawed(InstanceFlaw::Untagged) => "untagged",
+            Self::Flawed(InstanceFlaw::Relieved) | Self::DrainedWriter => "drained",
+            Self::OtherWriter | Self::UnlinkedWriter | Self::WriterConflict => "former-writer",
+        }
+    }
+
     pub(super) const fn rests_on_silence(self) -> bool {
         matches!(self, Self::SilentAndExcluded | Self::Silent)
     }

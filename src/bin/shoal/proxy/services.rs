@@ -9,6 +9,7 @@ use super::forwarder::{self, ForwarderPlan, ForwardingRules};
 use super::inputs::{ForwarderInput, ForwarderInputs};
 use super::listener::ProxyListener;
 use super::log::ProxyLog;
+use super::reporter::CopiedTallies;
 use futures_util::future::join_all;
 use shoal::host::os::sock_diag::SocketDiag;
 use std::cell::{Cell, RefCell};
@@ -23,6 +24,7 @@ use tokio_util::task::TaskTracker;
 pub(super) const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// A forwarder hangs if it is in the same turn at this many checks. Checks are counted, because a paused machine runs none.
 const HUNG_FROM_CHECKS: u32 = 5;
+const COPY_WITHIN: Duration = Duration::from_secs(1);
 const DESCRIBE_WITHIN: Duration = Duration::from_secs(5);
 
 /// One service, ready to be forwarded.
@@ -48,6 +50,8 @@ pub(super) struct ProxyServices {
     order: watch::Sender<ProxyOrder>,
     stop_deadline: Cell<Option<Instant>>,
     inherited: RefCell<ProxyHandover>,
+    has_retired: Cell<bool>,
+    pub(super) tallies: RefCell<CopiedTallies>,
     rules: ForwardingRules,
     budget: ConnectionBudget,
     /// The work that a retired process finishes, but a stopping one does not.
@@ -65,6 +69,8 @@ impl ProxyServices {
         let (order, inherited) = (watch::Sender::new(ProxyOrder::Lead), RefCell::new(inherited));
         Self {
             running: RefCell::default(),
+            has_retired: Cell::new(false),
+            tallies: RefCell::default(),
             stop_deadline: Cell::new(None),
             order,
             inherited,
@@ -87,7 +93,9 @@ impl ProxyServices {
         on_change: impl Fn(&ServiceFollower),
     ) -> io::Result<impl Future<Output = io::Result<()>>> {
         let PreparedService { label, listener, private_diag, follower, log } = service;
+        let tally = self.tallies.borrow_mut().for_new_forwarder(&label);
         let plan = ForwarderPlan {
+            tally,
             listener,
             private_diag,
             routes: follower.routes(),
@@ -112,11 +120,38 @@ impl ProxyServices {
                 () = follower.follow(&inputs, log, on_change) => None,
             };
             self.running.borrow_mut().remove(&label);
-            result.unwrap_or_else(|| Err(io::Error::other("the forwarding thread has failed")))
+            let tally =
+                result.unwrap_or_else(|| Err(io::Error::other("the forwarding thread has failed")))?;
+            self.tallies.borrow_mut().store(label, tally);
+            Ok(())
         })
     }
 
+    /// Copies the counts that have changed from their forwarders.
+    pub(super) async fn collect_tallies(&self) {
+        let has_changed = |label: &String| self.tallies.borrow().has_changed(label);
+        let copy = |(label, service): (&String, &RunningService)| {
+            let (label, inputs) = (label.clone(), service.inputs.clone());
+            async move {
+                // The last counts of a forwarder that ends arrive with its result.
+                if let Ok(Some(tally)) = timeout(COPY_WITHIN, inputs.ask(ForwarderInput::CopyTally)).await
+                    && self.running.borrow().contains_key(&label)
+                {
+                    self.tallies.borrow_mut().store(label, tally);
+                }
+            }
+        };
+        let copies = join_all(self.running.borrow().iter().filter(|(label, _)| has_changed(label)).map(copy));
+        copies.await;
+    }
+
+    /// Whether a successor has taken over, also if the proxy stops now.
+    pub(super) const fn has_retired(&self) -> bool {
+        self.has_retired.get()
+    }
+
     pub(super) fn order(&self, order: ProxyOrder) {
+        self.has_retired.update(|has_retired| has_retired || order == ProxyOrder::Retire);
         if let ProxyOrder::Stop(wait) = order {
             let deadline = Instant::now() + wait;
             self.stop_deadline

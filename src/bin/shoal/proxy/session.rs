@@ -49,6 +49,7 @@ pub(super) struct ProxySession {
     pub(super) link: ByteLink,
     pub(super) peer: Rc<ProxyPeer>,
     pub(super) silence: PeerSilence,
+    pub(super) is_reset_counted: bool,
     /// The local address and the server's.
     addresses: (SocketAddr, SocketAddr),
     /// The idle time that the socket has.
@@ -86,6 +87,7 @@ impl ProxySession {
             _load: server.load,
             peer: peers.share(server.endpoint, routes, now),
             silence: PeerSilence::default(),
+            is_reset_counted: false,
             addresses: server.addresses,
             probed_after: None,
             sampled_at: now,

@@ -330,7 +330,7 @@ impl SandboxCluster {
         let Some((stack, directory)) = self.stack(number).zip(directory) else { return Ok(()) };
         let (host, timeline) = (&mut self.hosts[number], self.timeline.clone());
         let socket = host.args.socket.as_ref().expect("every host has a socket");
-        let (client, name) = (Client::connect(socket)?.with_purpose(LookupPurpose::Call), host.boot.name);
+        let (client, name) = (Client::connect(socket)?.with_purpose(LookupPurpose::Proxy), host.boot.name);
         let log = move |line: &str| timeline.record(name, &format!("proxy: {line}"));
         host.names.0 = Some(GuestNames::start(stack, (directory, host.names.1.clone()), client, log).await?);
         Ok(())

@@ -105,7 +105,7 @@ async fn forward_port(
     let service = ProxiedService { name, tags: args.tags, port: args.port, cluster };
     let client = args.elsewhere.select(args.common.reader(output)?);
     let mut follower = ServiceFollower::new(
-        client.with_purpose(LookupPurpose::Call),
+        client.with_purpose(LookupPurpose::Proxy),
         service.clone(),
         listen.address.port(),
     );

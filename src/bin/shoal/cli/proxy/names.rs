@@ -110,7 +110,7 @@ pub(super) async fn forward_names(
         network = Some(created.map_err(|error| CliFailure::no(format!("{error:#}\n{INSTEAD}")))?);
         account.assume(&flags.data_dir).map_err(failure)?;
     }
-    let client = agent_of(common).client(output)?.with_purpose(LookupPurpose::Call);
+    let client = agent_of(common).client(output)?.with_purpose(LookupPurpose::Proxy);
     if let Ok(Err(error)) = tokio::time::timeout(AGENT_WITHIN, client.status()).await
         && !matches!(error, Error::Api { .. })
         && let CliFailure::Message { message, .. } = error.into()

@@ -9,10 +9,12 @@ use super::table::{NameEntry, NameRefusal, NameTable, NameUsage};
 use super::{LISTENER_PORT, NameSettings};
 use crate::proxy::follower::ServiceFollower;
 use crate::proxy::listener::{PortAdmission, ProxyListener};
+use crate::proxy::reporter::ProxyIdentity;
 use crate::proxy::services::{PreparedService, ProxyServices};
 use crate::proxy::store::{SocketKey, SocketSource};
 use futures_util::{StreamExt as _, stream};
 use shoal::client::Client;
+use shoal_types::api::{NAMES_PROXY, ServedNames};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -32,6 +34,9 @@ const FIRST_LOOKUP_WITHIN: Duration = Duration::from_millis(250);
 /// The same for a name that gets an address only if it has a service.
 const ADMISSION_WITHIN: Duration = Duration::from_secs(2);
 const LOOKUPS_AT_ONCE: usize = 16;
+/// The doctor hears of this many names without a service, for this long after their last use.
+const MISSING_NAMED_MAX: usize = 32;
+const USE_COUNTS_FOR: Duration = Duration::from_hours(1);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 const COMPLAIN_EVERY: Duration = Duration::from_secs(30);
 
@@ -50,6 +55,9 @@ struct ServedName {
     usage: RefCell<NameUsage>,
     state: watch::Sender<NameWakefulness>,
     asked_at: Cell<Instant>,
+    /// The last query or waking caller, and whether the service had an instance at its last change.
+    used_at: Cell<Option<Instant>>,
+    has_service: Cell<bool>,
     /// A follower that has made its first lookup.
     prepared: Cell<Option<ServiceFollower>>,
 }
@@ -129,9 +137,41 @@ impl NameDirectory {
         Ok(())
     }
 
+    /// What this proxy's reports say about it.
+    pub(super) fn identity(self: &Rc<Self>) -> ProxyIdentity {
+        let own = Rc::clone(self);
+        ProxyIdentity {
+            client: self.client.clone(),
+            listen: NAMES_PROXY.to_owned(),
+            names: Box::new(move || Some(own.summary())),
+        }
+    }
+
+    fn summary(&self) -> ServedNames {
+        let served = self.served.borrow();
+        let is_in_hosts = |served: &ServedName| served.usage.borrow().is_in_hosts;
+        let is_missing = |served: &&Rc<ServedName>| {
+            let is_used =
+                is_in_hosts(served) || served.used_at.get().is_some_and(|at| at.elapsed() < USE_COUNTS_FOR);
+            is_used && served.is_awake() && !served.has_service.get()
+        };
+        ServedNames {
+            domain: format!("virtual.{}", self.settings.domain),
+            name_server: self.settings.range.name_server().to_string(),
+            has_hosts_lines: served.values().any(|served| is_in_hosts(served)),
+            without_service: served
+                .values()
+                .filter(is_missing)
+                .take(MISSING_NAMED_MAX)
+                .map(|served| served.label.clone())
+                .collect(),
+        }
+    }
+
     pub(super) fn address_if_awake(&self, name: &VirtualName) -> Option<Ipv4Addr> {
         let served = self.served.borrow();
         let served = served.get(name).filter(|served| served.is_awake())?;
+        served.used_at.set(Some(Instant::now()));
         served.asked_at.set(Instant::now());
         Some(served.address)
     }
@@ -150,6 +190,7 @@ impl NameDirectory {
                 self.serve(name, entry.ok()?, NameWakefulness::Waking)
             }
         };
+        served.used_at.set(Some(Instant::now()));
         tokio::select! {
             () = served.wake() => {}
             () = self.services.until_not_serving() => {}
@@ -180,7 +221,7 @@ impl NameDirectory {
         let (mut table, log) = (Arc::clone(&self.table).lock_owned().await, self.services.log.clone());
         let done = tokio::task::spawn_blocking(move || {
             let result = work(&mut table);
-            table.notes.drain(..).for_each(|note| log.line(note));
+            table.notes.drain(..).for_each(|note| log.problem("table", note));
             result
         });
         done.await.expect("changing the table does not panic")
@@ -200,6 +241,8 @@ impl NameDirectory {
                 usage: RefCell::new(entry.usage),
                 state: watch::Sender::new(state),
                 asked_at: Cell::new(Instant::now()),
+                used_at: Cell::new(None),
+                has_service: Cell::new(false),
                 prepared: Cell::new(None),
             });
             self.tasks.spawn_local(Rc::clone(self).attend(Rc::clone(&served)));
@@ -246,7 +289,10 @@ impl NameDirectory {
             let socket =
                 tokio::net::TcpStream::from_std(self.open_listener(served)?.duplicate()?.remove(0).into())?;
             tokio::select! {
-                _ = socket.readable() => drop(served.state.send_replace(NameWakefulness::Waking)),
+                _ = socket.readable() => {
+                    served.used_at.set(Some(Instant::now()));
+                    served.state.send_replace(NameWakefulness::Waking);
+                }
                 _ = state.changed() => {}
                 // Another process may have changed the listener.
                 _ = orders.changed() => {}
@@ -284,6 +330,7 @@ impl NameDirectory {
 
     /// Saves that the name has a service, so that it never means another one, and no longer counts as unused.
     fn note_service(self: &Rc<Self>, served: &Rc<ServedName>, follower: &ServiceFollower) {
+        served.has_service.set(follower.found_service().is_some());
         let Some(service) = follower.found_service().filter(|_| served.usage.borrow().service.is_none())
         else {
             return;
@@ -320,7 +367,7 @@ impl NameDirectory {
     fn complain(&self, line: String) {
         if self.complained_at.get().is_none_or(|at| at.elapsed() >= COMPLAIN_EVERY) {
             self.complained_at.set(Some(Instant::now()));
-            self.services.log.line(line);
+            self.services.log.problem("names", line);
         }
     }
 }

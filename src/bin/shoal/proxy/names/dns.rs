@@ -8,8 +8,9 @@ use super::range::NameRange;
 use domain::base::iana::{Class, Opcode, Rcode, Rtype};
 use domain::base::{Message, MessageBuilder, Name};
 use domain::rdata::A;
+use shoal_types::api::PROXY_TEST_LABEL;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,11 +96,22 @@ fn plan(names: &NameDirectory, query: &[u8]) -> QueryPlan {
             Some(address) => reply(Rcode::NOERROR, Some(address)),
             None => QueryPlan::Reserve(name),
         },
+        NameMeaning::EmptyNonTerminal if wants_address && is_test(&text) => {
+            match names.settings.range.name_server().ip() {
+                IpAddr::V4(own) => reply(Rcode::NOERROR, Some(own)),
+                IpAddr::V6(_) => reply(Rcode::NOERROR, None),
+            }
+        }
         NameMeaning::Virtual(_) | NameMeaning::EmptyNonTerminal => reply(Rcode::NOERROR, None),
         NameMeaning::Foreign => {
             names.settings.other_names.map_or_else(|| reply(Rcode::REFUSED, None), QueryPlan::Relay)
         }
     }
+}
+
+/// The doctor asks for this name, which takes no place in the table.
+fn is_test(name: &str) -> bool {
+    name.split('.').next().is_some_and(|label| label.eq_ignore_ascii_case(PROXY_TEST_LABEL))
 }
 
 async fn carry_out(

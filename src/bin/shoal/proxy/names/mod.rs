@@ -67,15 +67,18 @@ pub(crate) async fn serve_names(
         let has_run = network.as_deref().is_none_or(NamesNetwork::has_existed_before);
         let what =
             if has_run { "is lost, so" } else { "does not exist yet. If this host has served names before," };
-        services.log.line(format!(
+        let line = format!(
             "{} {what} a name may get another address: restart the programs that have resolved one",
             path.display()
-        ));
+        );
+        if has_run { services.log.problem("table", line) } else { services.log.line(line) }
     }
     let sockets = process.sockets(network.clone().map(|network| SocketStore::new(network.into_factory())))?;
     let names = Rc::new(NameDirectory::new(settings, services, sockets, client));
     let hosts = String::from_utf8_lossy(&std::fs::read(HOSTS_FILE).unwrap_or_default()).into_owned();
-    let serve = async { process.run(&names.services, start(&names, hosts).await?, on_start).await };
+    let serve = async {
+        process.run((&names.services, names.identity()), start(&names, hosts).await?, on_start).await
+    };
     LocalSet::new().run_until(serve).await?;
     // The kernel delivers the rest of a closed connection, but only until the next proxy replaces the network.
     while names.services.stop_deadline().is_some_and(|deadline| Instant::now() < deadline)
@@ -106,9 +109,12 @@ pub(crate) async fn serve_names_of_guest(
     let names = Rc::new(NameDirectory::new(settings, services, sockets, client));
     let serve = async {
         let work = start(&names, String::new()).await?;
+        let mut reporter =
+            super::reporter::ProxyReporter::new(&names.services, names.identity(), rand::random());
         on_start();
         let result = tokio::select! {
             result = work => result,
+            never = reporter.report_regularly() => match never {},
             _ = power_cut => Ok(()),
         };
         names.services.order(ProxyOrder::Stop(Duration::ZERO));
@@ -132,7 +138,7 @@ async fn start(names: &Rc<NameDirectory>, hosts: String) -> io::Result<impl Futu
     let follow_table = async move {
         while orders.changed().await.is_ok() && names.services.is_serving() {
             if let Err(why) = names.refresh(String::new()).await {
-                names.services.log.line(why.to_string());
+                names.services.log.problem("table", why.to_string());
             }
         }
     };
