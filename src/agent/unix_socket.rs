@@ -58,7 +58,8 @@ pub(super) fn claim(
     DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(fault("create directory", dir))?;
     refuse_foreign(dir)?;
     if is_new && mode & 0o077 != 0 {
-        std::fs::set_permissions(dir, Permissions::from_mode(0o711)).map_err(fault("set the mode of", dir))?;
+        std::fs::set_permissions(dir, Permissions::from_mode(0o711))
+            .map_err(fault("set the mode of", dir))?;
     }
     // Without the lock, two agents that start at the same time could both find a stale socket, and the later
     // one would remove the new socket of the earlier one. The lock file is never removed, because that would

@@ -13,8 +13,8 @@ use shoal::serve::callers::{REMEMBERED_FOR, query_row_name};
 use shoal::serve::history::when::{self, When};
 use shoal::serve::suggest::nearest;
 use shoal_types::api::{
-    BroadlyUsedService, CallerReport, ListedCaller, MissingName, MissingNames, ServiceCallers, UnusedService,
-    UnusedServices,
+    BroadlyUsedService, CallerReport, ListedCaller, ListedConnections, MissingName, MissingNames,
+    ServiceCallers, UnusedService, UnusedServices,
 };
 use shoal_types::short_age;
 use std::collections::BTreeMap;
@@ -32,17 +32,17 @@ const COMPARISONS_MAX: usize = 2_000_000;
     requires the `callers` or `administer` right.\n\n\
     WHEN is a relative time (2h, 3d), a time of day (02:50), a date (2026-12-24, yesterday), a date\n\
     with a time, or an RFC 3339 timestamp.\n\
-    JSON fields (a single object): callers, missing, or unused and used_only_by; complete, gaps, notes,\n\
+    JSON fields (a single object): callers and connections, missing, or unused and used_only_by; complete, gaps, notes,\n\
     caveat, members_asked, members_answered, since_unix_ms, at_unix_ms. See docs/operations/callers.md.\n\
     Exit status: 0 even if there are no callers or the result is incomplete; check the `complete` field.\n\n\
     Examples:\n  shoal callers payments\n  shoal callers --unused --since 7d\n  shoal callers --missing"
 )]
 pub(crate) struct CallersFlags {
-    /// List the hosts and programs that looked up this service, newest first
+    /// List the hosts and programs that looked up this service, and the connections of proxies to each instance
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     service: Option<String>,
 
-    /// List the registered services that have no callers other than proxies and monitors
+    /// List the registered services that have no callers other than load balancers and monitors
     #[arg(long)]
     unused: bool,
 
@@ -97,7 +97,7 @@ async fn print_callers(
     if output.is_json() {
         return output.json(report);
     }
-    let ServiceCallers { service, registered, callers, concentration } = &report.result;
+    let ServiceCallers { service, registered, callers, concentration, connections } = &report.result;
     let has_clusters = callers.iter().any(|it| it.cluster.is_some());
     let mut header = vec!["NODE", "INTERFACE", "LOOKUPS", "LAST", "RETURNED", "SERVICE"];
     header.extend(has_clusters.then_some("CLUSTER").into_iter().chain(["CALLER"]));
@@ -113,6 +113,7 @@ async fn print_callers(
     };
     let nobody = if report.complete { "nobody has looked up" } else { "no lookup was recorded for" };
     output.list(callers, &header, cells, &format!("{nobody} {service:?} {}", period(report)))?;
+    print_connections(connections, report, output)?;
     if !registered && !callers.iter().any(|it| it.cluster.is_some() && it.returned) {
         let hint = service_name::guess(client, service).await.ok().flatten().unwrap_or_default();
         output.note(format_args!("no service {service:?} is registered now{hint}"));
@@ -122,6 +123,62 @@ async fn print_callers(
         output.note("some programs are hidden from their agent; see docs/operations/callers.md#callers");
     }
     print_coverage(report, output);
+    Ok(())
+}
+
+/// Follows the table of callers, if any proxy has used the service.
+fn print_connections(
+    connections: &[ListedConnections],
+    report: &CallerReport<ServiceCallers>,
+    output: &mut Output<'_>,
+) -> Result<(), CliFailure> {
+    if connections.is_empty() {
+        return Ok(());
+    }
+    let header = [
+        "INSTANCE",
+        "ADDRESS",
+        "STATE",
+        "FROM",
+        "OPEN",
+        "TOTAL",
+        "FAILED",
+        "SERVER RESETS",
+        "PROXY RESETS",
+        "LAST ERROR",
+        "USERS",
+    ];
+    let cells = |row: &ListedConnections| {
+        let counts = &row.counts;
+        let resets =
+            Vec::from_iter(counts.proxy_resets.iter().map(|(cause, count)| format!("{count} {cause}")));
+        let age = |at| short_age(Duration::from_millis(report.at_unix_ms.saturating_sub(at)));
+        vec![
+            if row.address.is_empty() {
+                "(none)".to_owned()
+            } else {
+                format!("{}/{}", row.instance_node, row.instance_id)
+            },
+            row.address.clone(),
+            row.state.clone(),
+            row.node.iter().zip(&row.proxy).map(|(node, proxy)| format!("{node} {proxy}")).collect(),
+            format!("{}{}", counts.open, if row.silent { "?" } else { "" }),
+            counts.opened.to_string(),
+            counts.failed_attempts.to_string(),
+            counts.server_resets.to_string(),
+            if resets.is_empty() { "0".to_owned() } else { resets.join(", ") },
+            counts.last_error_unix_ms.map(age).unwrap_or_default(),
+            row.users.join(","),
+        ]
+    };
+    output.line("")?;
+    output.list(connections, &header, cells, "")?;
+    if connections.iter().any(|row| row.silent) {
+        output.error("warning: a proxy with ? has died or hangs, so its counts are old; see `shoal doctor`");
+    }
+    if report.result.callers.iter().any(|caller| caller.interface != "proxy") {
+        output.note("only the connections of callers with the interface proxy are counted");
+    }
     Ok(())
 }
 

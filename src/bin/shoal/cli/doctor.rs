@@ -16,6 +16,7 @@ use crate::doctor::finding::{DoctorFinding, DoctorReport, Severity};
 use crate::doctor::judge::{self, Facts, PoolFacts, SocketPermissions, XdsFacts};
 use crate::doctor::keys::{key_census, key_report};
 use crate::doctor::loopback;
+use crate::doctor::names_path::NamesPath;
 use crate::doctor::offline;
 use crate::doctor::reachability;
 use crate::doctor::resolver::ResolverFacts;
@@ -33,6 +34,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 const WIDTH: usize = 80;
 /// Width of the labels at the left.
 const MARGIN: usize = 9;
+
+/// After this time, a new agent has heard from every proxy.
+const PROXIES_REPORT_WITHIN_S: f64 = 12.0;
 
 /// Flags of `shoal doctor`.
 #[derive(Debug, clap::Args)]
@@ -112,8 +116,16 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         let agent = agent_self(&client).await.unwrap_or_default();
         resolver = ResolverFacts::gather(&examination.node, &agent.debug_config).await;
     }
+    let proxies = super::support::proxies::fetch(&client).await?;
+    let is_here = args.node.is_none() && matches!(client.address(), Address::Unix(_));
+    let names_path = match &proxies {
+        Some(proxies) if is_here => NamesPath::test(proxies, status.uptime_s > PROXIES_REPORT_WITHIN_S).await,
+        Some(_) | None => NamesPath::Untested,
+    };
     let services = HealthTable::fetch(&client, None).await.unwrap_or_default();
     let facts = Facts {
+        proxies: proxies.unwrap_or_default(),
+        names_path,
         resolver,
         catalog_state: status
             .catalog_state

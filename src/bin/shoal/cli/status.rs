@@ -11,7 +11,7 @@ use crate::console::table::on_one_line;
 use serde::Serialize;
 use shoal::client::{Check, Client, Error, Health, Query};
 use shoal_protocol::model::{CatalogState, HealthReport, MemberStatus, ServiceHealth};
-use shoal_types::api::{AgentSelf, StatusReport};
+use shoal_types::api::{AgentSelf, LocalProxy, SilentProxy, StatusReport};
 use shoal_types::short_age;
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ const NAMED_MAX: usize = 5;
     name_held_by, key (null without encryption), members, suspect, failed, gossip_only (always\n\
     empty), services, instances, unavailable (services without a usable instance), unhealthy (each\n\
     service that is not healthy, with service, health, reason and since_unix_ms),\n\
-    local_instances, local_unhealthy, maintenance (the reason, or null).\n\
+    local_instances, local_unhealthy, maintenance (the reason, or null), proxies (of this host),\n\
+    silent_proxies (of all hosts).\n\
     Exit status 0 whenever the agent responds, unless you pass --ready.")]
 pub(crate) struct StatusFlags {
     /// Test readiness: print nothing, and exit with status 1 if the agent does not have its cluster's catalog yet
@@ -63,6 +64,8 @@ struct AgentSummary {
     local_instances: usize,
     local_unhealthy: Vec<String>,
     maintenance: Option<String>,
+    proxies: Vec<LocalProxy>,
+    silent_proxies: Vec<SilentProxy>,
 }
 
 impl AgentSummary {
@@ -91,6 +94,8 @@ impl AgentSummary {
             maintenance: checks.find(|check| check.service_id.is_empty()).map(|check| check.notes),
             ..Self::default()
         };
+        let listing = super::support::proxies::fetch(client).await?.unwrap_or_default();
+        (summary.proxies, summary.silent_proxies) = (listing.proxies, listing.silent);
         let healths = HealthTable::fetch_exceptions(client).await?;
         summary.unhealthy =
             healths.reports().filter(|it| it.health != ServiceHealth::Healthy).cloned().collect();
@@ -108,6 +113,26 @@ impl AgentSummary {
             }
         }
         Ok(summary)
+    }
+
+    /// `None` if this host has no proxy, and no other host a silent one.
+    fn proxy_line(&self) -> Option<String> {
+        if self.proxies.is_empty() && self.silent_proxies.is_empty() {
+            return None;
+        }
+        let running = Vec::from_iter(self.proxies.iter().filter(|proxy| !proxy.silent));
+        let open = running.iter().map(|proxy| proxy.open).fold(0, u64::saturating_add);
+        let refused = Vec::from_iter(running.iter().flat_map(|proxy| proxy.refusing.keys().cloned()));
+        let silent = Vec::from_iter(
+            self.silent_proxies.iter().map(|proxy| format!("{} on {}", proxy.listen, proxy.node)),
+        );
+        Some(format!(
+            "{} running on this host, with {open} open connection{}{}{}",
+            running.len(),
+            if open == 1 { "" } else { "s" },
+            named("refusing callers", &refused),
+            named("dead or hung", &silent)
+        ))
     }
 
     fn lines(&self, unix_ms: u64) -> [(&'static str, String); 6] {
@@ -227,7 +252,9 @@ pub(super) async fn status(args: StatusFlags, output: &mut Output<'_>) -> Result
     if output.is_json() {
         output.json(&summary)?;
     } else {
-        for (label, text) in summary.lines(unix_ms()) {
+        for (label, text) in
+            summary.lines(unix_ms()).into_iter().chain(summary.proxy_line().map(|line| ("proxies", line)))
+        {
             output.line(format_args!("{label:9}  {}", on_one_line(&text)))?;
         }
     }

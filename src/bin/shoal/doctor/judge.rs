@@ -21,6 +21,7 @@ mod loss;
 mod names;
 mod pools;
 mod protection;
+mod proxies;
 mod reach;
 mod records;
 mod refusals;
@@ -88,6 +89,8 @@ pub(crate) struct Facts {
     pub(crate) drains: Vec<shoal_types::api::DrainReport>,
     /// Whether the access rules keep an arbitrary user from changing anything.
     pub(crate) restricts_changes: bool,
+    pub(crate) proxies: shoal_types::api::ProxyListing,
+    pub(crate) names_path: super::names_path::NamesPath,
     /// Clients of xDS.
     pub(crate) xds: XdsFacts,
     /// `None` unless the agent serves DNS on this host.
@@ -134,6 +137,7 @@ pub(crate) fn judge(facts: &Facts) -> DoctorReport {
         certificates::judge,
         records::judge,
         registrars::judge,
+        proxies::judge,
         versions::judge,
         xds::judge,
         resolver::judge,

@@ -7,6 +7,7 @@ pub(crate) mod judge;
 pub(crate) mod keys;
 pub(crate) mod loopback;
 mod names;
+pub(crate) mod names_path;
 pub(crate) mod offline;
 pub(crate) mod reachability;
 pub(crate) mod resolver;

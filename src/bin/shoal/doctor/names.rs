@@ -142,6 +142,14 @@ finding_names! {
     TemplateFailing = "template_failing", ThisHost;
     CertificateUnusable = "certificate_unusable", ThisHost;
     RegistrarDown = "registrar_down", ThisHost;
+    ProxyDown = "proxy_down", Subjects;
+    ProxyUnreported = "proxy_unreported", ThisHost;
+    ProxyProblem = "proxy_problem", ThisHost;
+    ProxyRefusing = "proxy_refusing", Elsewhere;
+    NamesBlocked = "names_blocked", ThisHost;
+    NamesNotResolved = "names_not_resolved", ThisHost;
+    NamesCaptured = "names_captured", ThisHost;
+    NamesWithoutService = "names_without_service", Elsewhere;
     UnsupportedVersion = "unsupported_version", Elsewhere;
     VersionsMixed = "versions_mixed", Elsewhere;
     PoolFull = "pool_full", ThisHost;

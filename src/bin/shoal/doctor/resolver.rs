@@ -60,7 +60,7 @@ impl ResolverFacts {
     }
 }
 
-async fn look_up(name: &str) -> HostLookup {
+pub(super) async fn look_up(name: &str) -> HostLookup {
     let absolute = format!("{name}.");
     let (sender, result) = oneshot::channel();
     // The runtime would wait for a blocking task when the command exits.

@@ -69,6 +69,8 @@ pub(super) fn healthy() -> Facts {
     };
     Facts {
         locked_out: Vec::new(),
+        proxies: Default::default(),
+        names_path: Default::default(),
         restart: None,
         templates_failing: 0,
         services: Vec::new(),
