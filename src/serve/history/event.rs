@@ -3,6 +3,8 @@
 //! The words say what this agent observed, and never what it assumed in order to route. For example, it cannot tell a dead
 //! host from a partition, so a member "was marked failed".
 
+use super::format::decode;
+use super::planned::{self, EMPTY, MAINTENANCE};
 use super::state::explain_health;
 use crate::client::Endpoint;
 use crate::model::{Health, MemberStatus, ServiceHealth, without_passwords};
@@ -19,8 +21,6 @@ pub(super) const REJOINED: &str = "rejoined";
 pub(super) const CRASHED: &str = "crashed";
 /// The instance is still registered, but may not use its protected name.
 pub(super) const HIDDEN: &str = "hidden";
-/// The reason of a member's silence, or of a service's outage, that an operator has announced.
-const MAINTENANCE: &str = "maintenance";
 /// The reason of an instance that is registered as critical only because its command is not ready yet.
 const STARTING: &str = "starting";
 /// The ID prefix of the check that is critical until a command is ready.
@@ -119,6 +119,24 @@ impl HistoryEvent {
         }
     }
 
+    /// What to store instead of a check's event during maintenance. Version 0.8.0 reads any reason of a check as the status that it
+    /// has while it flaps, so this reason follows the event, where that version ignores it.
+    pub(super) fn with_trailing_reason(&self) -> Option<(Self, &str)> {
+        if self.check.is_empty() || !self.is_during_maintenance() {
+            return None;
+        }
+        Some((Self { reason: String::new(), ..self.clone() }, &self.reason))
+    }
+
+    pub(super) fn decode(payload: &[u8], at_ms: u64) -> Option<Self> {
+        let event: Self = decode(payload)?;
+        let trailing = if event.check.is_empty() { None } else { decode::<(Self, String)>(payload) };
+        Some(match trailing {
+            Some((_, reason)) => Self { at_ms, reason, ..event },
+            None => Self { at_ms, ..event },
+        })
+    }
+
     /// `until_ms` is `None` while the gap lasts.
     pub(super) fn gap(reason: GapReason, from_ms: u64, until_ms: Option<u64>) -> Self {
         let until_ms = until_ms.map(|until| until.max(from_ms));
@@ -132,8 +150,7 @@ impl HistoryEvent {
         view: &View,
         at_ms: u64,
     ) -> Option<Self> {
-        let report = view.health_report(service);
-        let health = report.as_ref().map(|report| report.health);
+        let health = view.health(service).map(|(health, _)| health);
         let name = match [before, health].map(|health| health.is_some_and(ServiceHealth::is_available)) {
             [true, false] => EventName::ServiceUnavailable,
             [false, true] => EventName::ServiceAvailable,
@@ -141,17 +158,30 @@ impl HistoryEvent {
             _ if before == health || before.is_none() || health.is_none() => return None,
             _ => EventName::ServiceHealth,
         };
+        Some(Self::of_service(name, service, before, view, at_ms))
+    }
+
+    /// An event that states the health of a service in `view`.
+    pub(super) fn of_service(
+        name: EventName,
+        service: &str,
+        before: Option<ServiceHealth>,
+        view: &View,
+        at_ms: u64,
+    ) -> Self {
+        let report = view.health_report(service);
+        let health = report.as_ref().map(|report| report.health);
         let [previous, status] = [before, health].map(|it| it.map_or("", ServiceHealth::as_str).to_owned());
         let reason = match &report {
-            _ if view.size_of(service) == 0 => "empty",
-            Some(report) if report.drained => MAINTENANCE,
+            Some(report) if planned::explains_health(report, view) => MAINTENANCE,
+            _ if view.size_of(service) == 0 => EMPTY,
             Some(_) | None => "",
         }
         .to_owned();
         let explained =
             report.filter(|report| report.health != ServiceHealth::Healthy || report.single_writer);
         let detail = explained.map(|report| report.reason).unwrap_or_default();
-        Some(Self { service: service.to_owned(), status, previous, reason, detail, ..Self::new(name, at_ms) })
+        Self { service: service.to_owned(), status, previous, reason, detail, ..Self::new(name, at_ms) }
     }
 
     /// `node` is the node of the change, if it is still known. `cause` explains the health of an instance.
@@ -164,15 +194,7 @@ impl HistoryEvent {
         let mut event = Self::new(name, change.at_unix_ms);
         change.node.as_str().clone_into(&mut event.node);
         match &change.kind {
-            ChangeKind::MemberChanged(member) => {
-                use EventName::{MemberFailed, MemberFlapping, MemberFound, MemberSilent, MemberSuspect};
-                event.describe_member(member);
-                if matches!(name, MemberSilent | MemberSuspect | MemberFailed | MemberFound | MemberFlapping)
-                    && node.is_some_and(|node| node.health() == Health::Maintenance)
-                {
-                    MAINTENANCE.clone_into(&mut event.reason);
-                }
-            }
+            ChangeKind::MemberChanged(member) => event.describe_member(member),
             ChangeKind::MemberRemoved(_) => {}
             ChangeKind::InstanceAdded(instance, health) | ChangeKind::InstanceChanged(instance, health) => {
                 event.describe_instance(instance, node);
@@ -254,10 +276,17 @@ impl HistoryEvent {
 
     /// What happened to the subject, without detail and author.
     pub(crate) fn text(&self) -> String {
+        let text = self.bare_text();
+        if self.is_during_maintenance() { format!("{text} during maintenance") } else { text }
+    }
+
+    fn bare_text(&self) -> String {
         let Self { status, check, address, reason, .. } = self;
         let at = if address.is_empty() { String::new() } else { format!(" at {address}") };
-        let flaps =
-            if reason.is_empty() { String::new() } else { format!(" (reported as {reason} while it flaps)") };
+        let flaps = match reason.as_str() {
+            "" | MAINTENANCE => String::new(),
+            reported => format!(" (reported as {reported} while it flaps)"),
+        };
         match self.name {
             EventName::MemberJoined => format!("joined{at}"),
             EventName::MemberFound => format!("was already marked {status}"),
@@ -350,7 +379,7 @@ impl HistoryEvent {
         match ServiceHealth::parse(&self.status) {
             Some(ServiceHealth::Vanished) => "has vanished".into(),
             Some(health) => format!("is {health}"),
-            None if self.reason == "empty" => "has no instance left".into(),
+            None if self.reason == EMPTY => "has no instance left".into(),
             // Versions before 0.4.0 recorded no health.
             None if self.name == EventName::ServiceUnavailable => "has no usable instance".into(),
             None => "has a usable instance".into(),

@@ -88,9 +88,10 @@ pub(crate) fn fold_events(events: Vec<HistoryEvent>) -> Vec<HistoryEntry> {
     let mut is_folded = vec![false; events.len()];
     let mut lines: BTreeMap<usize, HistoryEntry> = BTreeMap::new();
     let members = |run: &[usize]| -> Vec<&HistoryEvent> { run.iter().map(|at| &events[*at]).collect() };
+    // Planned events fold apart from the others, so that neither kind hides the other.
     let flapping = runs(
         &events,
-        |_, it| Some((flap_of(it)?.0, &it.node, &it.service, &it.id, &it.check)),
+        |_, it| Some((flap_of(it)?.0, it.is_planned(), &it.node, &it.service, &it.id, &it.check)),
         (FLAP_PAUSE_MS, u64::MAX),
     );
     let removals = removals(&events);

@@ -24,6 +24,7 @@ mod fold;
 mod format;
 mod inbox;
 mod narrator;
+mod planned;
 mod query;
 mod recorder;
 mod resume;

@@ -4,8 +4,9 @@ use super::authors::ChangeAuthor;
 use super::difference;
 use super::event::HistoryEvent;
 use super::inbox::FeedItem;
-use crate::model::{CheckStatus, EntryKey, Health, InstanceId, MemberStatus};
-use crate::view::{Change, ChangeKind, EventName, MemberView, Observation, ReplacedRecord, View};
+use super::planned::{self, MAINTENANCE};
+use crate::model::{CheckStatus, EntryKey, Health, InstanceId, MemberStatus, without_passwords};
+use crate::view::{Change, ChangeKind, Check, EventName, MemberView, Observation, ReplacedRecord, View};
 use nix::unistd::{Uid, User};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,6 +31,8 @@ pub(super) struct BatchContext {
     /// The ID and time of each new check of a node. Such a check appears with its first result.
     node_checks: BTreeSet<(String, u64)>,
     leaves: BTreeMap<String, u64>,
+    /// The nodes that were drained. One that also left is drained in neither view of the batch.
+    drains: BTreeMap<String, Check>,
 }
 
 impl BatchContext {
@@ -38,6 +41,11 @@ impl BatchContext {
         for item in items {
             let FeedItem::Observed(Observation { event, change, reported, .. }, _) = item else { continue };
             let (node, at_ms) = (change.node.as_str(), change.at_unix_ms);
+            if let (EventName::MaintenanceOn, ChangeKind::CheckChanged { check, .. }) = (*event, &change.kind)
+                && change.service.is_none()
+            {
+                context.drains.insert(node.to_owned(), check.clone());
+            }
             match &change.kind {
                 ChangeKind::CheckChanged { check, .. } if reported.is_some() => {
                     context.results.insert((check.record.id().to_owned(), check.record.status(), at_ms));
@@ -159,6 +167,18 @@ impl Narrator {
         }
         if let Some(reported) = observation.reported.filter(|it| it.as_str() != event.status) {
             reported.as_str().clone_into(&mut event.reason);
+        }
+        let has_crashed = observation.crash.is_some();
+        if node.is_some_and(|node| planned::explains_change(name, &change.kind, node, has_crashed)) {
+            MAINTENANCE.clone_into(&mut event.reason);
+        }
+        // The drain leaves the catalog with its node, so only this event can say why the host is down.
+        if name == EventName::MemberLeft
+            && let Some(drain) =
+                node.and_then(|node| planned::drain_of(node)).or(context.drains.get(&event.node))
+        {
+            MAINTENANCE.clone_into(&mut event.reason);
+            event.detail = without_passwords(drain.record.read().notes).into_owned();
         }
         event.is_late = !is_own && self.is_late(observation, views.before);
         let follows_definition = match (name, &change.kind) {

@@ -156,7 +156,7 @@ impl GapReader {
 }
 
 fn decode_event(record: &RawRecord<'_>) -> Option<HistoryEvent> {
-    Some(HistoryEvent { at_ms: record.at_ms, ..record.decode()? })
+    HistoryEvent::decode(record.payload, record.at_ms)
 }
 
 /// The newest `filter.limit` events and gaps, oldest first. One more entry comes before them if the limit or the start of

@@ -9,6 +9,7 @@ mod writer;
 use super::event::HistoryEvent;
 use super::inbox::{FeedBatch, FeedItem, HistoryInbox};
 use super::narrator::{BatchContext, Narrator, ViewPair};
+use super::planned::has_planned_outage;
 use super::resume::PreviousRun;
 use super::state::InstanceState;
 use super::store::SegmentStore;
@@ -272,11 +273,24 @@ impl HistoryRecorder {
             events.iter_mut().filter(has_joined).for_each(|event| event.reason.clear());
             let [old_health, health] =
                 [&earlier, &view].map(|view| view.health(&service).map(|(health, _)| health));
+            let known = earlier.service(&service).or(view.service(&service));
+            let name = known.map_or(&*service, |known| known.name.as_str());
+            // The outage has outlasted its maintenance, so it becomes a problem although the health stays the same.
+            if old_health == health
+                && has_planned_outage(&service, &earlier)
+                && !has_planned_outage(&service, &view)
+            {
+                events.push(HistoryEvent::of_service(
+                    EventName::ServiceHealth,
+                    name,
+                    old_health,
+                    &view,
+                    at_ms,
+                ));
+            }
             if old_health != health || earlier.has_single_writer(&service) != view.has_single_writer(&service)
             {
                 self.writer.health(&service, at_ms);
-                let known = earlier.service(&service).or(view.service(&service));
-                let name = known.map_or(&*service, |known| known.name.as_str());
                 events.extend(HistoryEvent::of_health(name, old_health, &view, at_ms));
             }
             // An agent that is catching up knows only some of the instances.

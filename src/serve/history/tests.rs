@@ -4,6 +4,7 @@ mod differences;
 mod folding;
 mod masking;
 mod model;
+mod planned_work;
 mod storage;
 mod truth;
 
@@ -145,31 +146,6 @@ impl Bench {
 
 fn everything() -> EventFilter {
     EventFilter { service: None, node: None, since_ms: 0, until_ms: u64::MAX, limit: usize::MAX }
-}
-
-#[test]
-fn failures_during_maintenance_have_that_reason() {
-    let mut bench = Bench::new(false, 1 << 20);
-    bench.register("n1", "wiki", "wiki");
-    bench.register("n2", "shop", "shop");
-    bench.record();
-    let drain = CheckId::new(crate::model::NODE_MAINTENANCE).expect("valid");
-    bench
-        .builder
-        .put_check(key("n1"), PackedCheck::new(&CheckRecord::new(drain, None, CheckStatus::Critical)));
-    bench.set_check("n2", "shop", CheckStatus::Critical, "");
-    bench.record();
-    bench.builder.set_member(member("n1", 1, MemberStatus::Failed));
-    bench.builder.set_member(member("n2", 2, MemberStatus::Failed));
-    bench.record();
-
-    let failures = bench.events(None).into_iter();
-    let mut reasons: Vec<String> = failures
-        .filter(|event| matches!(event.name, EventName::MemberFailed | EventName::ServiceUnavailable))
-        .map(|event| format!("{}: {}", event.subject(), event.reason))
-        .collect();
-    reasons.sort();
-    assert_eq!(reasons, ["n1: maintenance", "n2: ", "shop: ", "wiki: maintenance"]);
 }
 
 #[test]

@@ -60,7 +60,10 @@ impl SegmentWriter {
     pub(super) fn event(&mut self, event: &HistoryEvent) {
         self.last_ms = self.last_ms.max(event.at_ms);
         if event.name != EventName::Gap {
-            self.push(RecordKind::Event, event.at_ms, mask_of(event), event);
+            match event.with_trailing_reason() {
+                Some(payload) => self.push(RecordKind::Event, event.at_ms, mask_of(event), &payload),
+                None => self.push(RecordKind::Event, event.at_ms, mask_of(event), event),
+            }
             return self.roll_if_full();
         }
         self.last_ms = self.last_ms.max(event.until_ms.unwrap_or(0));
