@@ -12,6 +12,7 @@ from honesty import Honesty
 from incidents import Incidents
 from on_call import OnCall
 from page_checks import AGENT_GONE, CONTRAST, FOCUSED, NAMELESS, SHAPE, withholds_all_clear
+from planned_work import PlannedWork
 from refusals import Refusals
 
 ROUTES = ["#/services", "#/members", "#/callers", "#/latency", "#/events", "#/metrics"]
@@ -573,6 +574,7 @@ class Checks:
             *Incidents(self, free_port).stories(),
             *OnCall(self.cluster, self.browser, self.pictures).stories(),
             *Honesty(self.cluster, self.browser, self.pictures).stories(),
+            *PlannedWork(self.cluster, self.browser, self.pictures).stories(),
             self.nothing_is_claimed_while_it_loads,
             self.the_keyboard_reaches_everything,
             self.a_slash_searches_and_escape_leaves,

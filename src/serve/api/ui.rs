@@ -68,6 +68,8 @@ const FILES: &[File] = files![
     "viewport.js",
     "dagre.min.js",
     "drains.js",
+    "departures.js",
+    "proxies.js",
     "links.js",
     "refusals.js",
     "members.js",

@@ -105,9 +105,10 @@ export function problemItem({ status, words, report }) {
  * @param {number} limit
  * @param {(problem: Problem) => HTMLElement} draw
  * @param {string} noun
+ * @param {string} nouns
  */
-export function firstItems(all, limit, draw, noun) {
+export function firstItems(all, limit, draw, noun, nouns = `${noun}s`) {
   const items = all.slice(0, limit).map(draw);
   if (all.length <= limit) return items;
-  return [...items, h("li", { class: "causes-more" }, h("a", { href: "#/services?all=1" }, `Show ${plural(all.length - limit, `more ${noun}`)}`))];
+  return [...items, h("li", { class: "causes-more" }, h("a", { href: "#/services?all=1" }, `Show ${plural(all.length - limit, `more ${noun}`, `more ${nouns}`)}`))];
 }

@@ -4,6 +4,7 @@ import { byName, endpoint, fold, plural, reason } from "./format.js";
 import { HEALTHS } from "./health.js";
 import { whyNotCovered } from "./history.js";
 import { statusOf } from "./routing.js";
+import { isOfHealth } from "./spans.js";
 
 /** @import { PastInstance, PastInstances } from "./history.js" */
 /** @import { Interval } from "./range.js" */
@@ -19,6 +20,10 @@ import { statusOf } from "./routing.js";
 const NAMES_MAX = 2;
 /** @type {BarState} */
 const UNREAD = { kind: "unread", label: "many changes", details: ["Zoom in, or select a moment."], signature: "unread" };
+/** @type {BarState} */
+const LOADING = { kind: "loading", label: "loading …", details: [], signature: "loading" };
+/** @type {BarState} */
+const SWITCHED_OFF = { kind: "maintenance", label: "down in maintenance", details: [], signature: "switched off" };
 
 /** @param {{ node: string | null, id?: string | null }} instance */
 function keyOf({ node, id }) {
@@ -57,12 +62,24 @@ function instanceState(instance, past) {
 }
 
 /**
+ * A vanished service has no instance that could show its maintenance, so only its last event does.
+ * @param {ServicePast} past
+ * @param {Span} span
+ */
+function hasVanishedInMaintenance({ entries, earlierHealth }, { from, past }) {
+  if (past?.health !== "vanished") return false;
+  const last = entries.findLast((entry) => isOfHealth(entry) && entry.at_unix_ms <= from) ?? earlierHealth;
+  return last?.reason === "maintenance";
+}
+
+/**
  * An agent that was cut off still knows what its own callers got, but not whether those instances worked.
  * @param {Span} span
+ * @param {BarState} unread
  * @returns {BarState | null} `null` while the service does not exist, which is no outage.
  */
-function lookupState({ past, gap }) {
-  if (past === null) return gap ? unknown(gap.text) : UNREAD;
+function lookupState({ past, gap }, unread) {
+  if (past === null) return gap ? unknown(gap.text) : unread;
   if (past.instances === null) return unknown(whyNotCovered(past));
   if (past.instances.length === 0 && past.health === undefined) return null;
   const returned = past.instances.filter((instance) => instance.returned);
@@ -105,6 +122,7 @@ function mergeUnread(spans) {
  */
 export function barsOf(past) {
   const spans = mergeUnread(past.spans);
+  const unread = past.isPartial ? LOADING : UNREAD;
   const states = spans.map((span) => new Map(span.past?.instances?.map((instance) => [keyOf(instance), instanceState(instance, span.past)])));
   /** @type {Bar} */
   const lookups = { name: "Callers got", node: "", segments: [] };
@@ -114,7 +132,7 @@ export function barsOf(past) {
     if (node && id) bars.set(keyOf({ node, id }), { name: id, node, segments: [] });
   }
   for (const [index, span] of spans.entries()) {
-    const ofLookups = lookupState(span);
+    const ofLookups = hasVanishedInMaintenance(past, span) ? SWITCHED_OFF : lookupState(span, unread);
     if (ofLookups) extend(lookups, span, ofLookups);
     const changed = new Set(past.entries.filter(({ at_unix_ms: at }) => span.from <= at && at < span.to).map(keyOf));
     for (const [key, bar] of bars) {
@@ -125,7 +143,7 @@ export function barsOf(past) {
         // One flapping instance must not blur the others, which had no event and are the same on both sides.
         const before = states[index - 1]?.get(key);
         const isSame = spans[index - 1]?.past?.instances && before?.signature === states[index + 1]?.get(key)?.signature;
-        state = isSame && !changed.has(key) && !changed.has(keyOf({ node: bar.node })) ? before : UNREAD;
+        state = isSame && !changed.has(key) && !changed.has(keyOf({ node: bar.node })) ? before : unread;
       } else if (span.past.instances === null) {
         state = ofLookups ?? undefined;
       }

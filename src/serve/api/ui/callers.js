@@ -5,6 +5,7 @@ import { cluster, forgetDenials, getJson, Refused } from "./api.js";
 import { h, icon, refill, setText } from "./dom.js";
 import { byName, count, plural, since } from "./format.js";
 import { link } from "./instances.js";
+import { ConnectionTable, proxyName } from "./proxies.js";
 import { selectFromUrl, setParameters } from "./range.js";
 import { Table } from "./table.js";
 
@@ -38,7 +39,7 @@ import { Table } from "./table.js";
  * @property {string | null} caveat
  */
 
-/** @typedef {Coverage & { callers: Caller[], concentration: { text: string } | null }} ServiceReport */
+/** @typedef {Coverage & { callers: Caller[], concentration: { text: string } | null, connections?: import("./proxies.js").Connections[] }} ServiceReport */
 
 /** @typedef {Node | string | false | null} Content */
 
@@ -161,6 +162,7 @@ export class CallerSurvey {
 /** @param {Caller} caller */
 function who({ address, uid, user, program, parent, interface: through }) {
   if (through === "alias") return "an alias check";
+  if (through === "proxy") return proxyName(parent) + (uid === null ? "" : ` (${user ?? `uid ${uid}`})`);
   if (address !== null) return address;
   if (uid === null) return "?";
   return `${program ?? "?"}${parent === null ? "" : ` from ${parent}`} (${user ?? `uid ${uid}`})`;
@@ -183,6 +185,7 @@ export class ServiceCallers {
   #survey = new CallerSurvey((report) => this.#show(report));
   /** @type {HTMLElement} */
   #zone = h("p", { class: "caller-zone" });
+  #connections = new ConnectionTable();
   #mapLink = h("a", { class: "caller-map-link", href: "#/callers" }, "What depends on it");
   #table = new Table({
     caption: "Callers",
@@ -198,7 +201,7 @@ export class ServiceCallers {
   constructor() {
     const head = h("div", { class: "timeline-head" }, h("h3", {}, "Callers"), this.#mapLink, this.#survey.controls);
     /** @type {HTMLElement} */
-    this.element = h("section", { class: "callers", hidden: true, "aria-label": "Callers" }, head, this.#zone, this.#table.element, this.#survey.coverage);
+    this.element = h("section", { class: "callers", hidden: true, "aria-label": "Callers" }, head, this.#zone, this.#table.element, this.#connections.element, this.#survey.coverage);
   }
 
   /**
@@ -219,5 +222,6 @@ export class ServiceCallers {
     this.#table.element.hidden = report === null;
     this.#table.setEmpty(report?.complete ? "Nobody has looked up this service." : "No lookup is known.");
     this.#table.show(report?.callers ?? []);
+    this.#connections.show(report?.connections ?? []);
   }
 }

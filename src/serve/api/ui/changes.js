@@ -36,6 +36,24 @@ export function isStartCheck(id) {
   return id?.startsWith("_start:") ?? false;
 }
 
+/** What people call the checks that Shoal adds itself, by the prefix of their IDs. */
+const BUILT_IN_CHECKS = new Map([
+  ["_listener", "listener check"],
+  ["_start", "start check"],
+  ["_holder", "heartbeat check"],
+]);
+
+/** Whether the ID is that of a check that Shoal adds itself. */
+export function isBuiltInCheck(id) {
+  return BUILT_IN_CHECKS.has(id.split(":")[0]);
+}
+
+/** The text of an event about the check `id`, without an internal name. */
+export function withoutInternalName(text, id) {
+  const name = BUILT_IN_CHECKS.get(id?.split(":")[0]);
+  return name ? text.replace(`check ${id}`, name) : text;
+}
+
 /** Reads a check in Consul's format or in Shoal's own. Both report maintenance as critical. */
 export function readCheck(raw) {
   return {
@@ -108,22 +126,28 @@ export function eventTone(name, status) {
   return /^service-/.test(name) && status ? tone(status) : (EVENT_TONES[name] ?? tone(status));
 }
 
-/** The words for an event that maintenance explains. The text of a folded line has names, so it stays. */
-export function plannedText(name, text, count = 1) {
-  return name === "member-failed" && count === 1 ? "is down in maintenance" : `${text} during maintenance`;
-}
+/** The events with which a drained host goes down. Every view has the same words for them. */
+export const SWITCH_OFF_TEXTS = new Map([
+  ["member-failed", "is down in maintenance"],
+  ["member-left", "left the cluster, and is down in maintenance"],
+]);
 
 /**
  * Returns a line for the list of events, or `null` if another change already says the same. The agent names the event.
- * `isDrained` says whether the node was in maintenance at the time.
+ * `isDrained` says whether the node, or a removed instance, was in maintenance at the time.
  */
 export function describe(change, isDrained) {
   const { event: name, check, instance, member } = change;
   const isImplied = name === "check-of-agent" || name === "instance-node-updated" || (name === "check-added" && check.status === "passing");
   // The node's own event has the time of a drain. This one repeats when the host is switched off.
   if (isImplied || (name === "instance-health" && instance.status === "maintenance")) return null;
-  const said = { text: change.text, tone: eventTone(name, (check ?? instance ?? member)?.status) };
-  if (isDrained && member && ["warn", "bad"].includes(said.tone)) Object.assign(said, { text: plannedText(name, said.text), tone: "quiet" });
+  const said = { text: withoutInternalName(change.text, check?.id), tone: eventTone(name, (check ?? instance ?? member)?.status) };
+  if (name === "instance-deregistered" && change.reason === "crashed") Object.assign(said, { text: "crashed", tone: "bad" });
+  // The status of a check's change is that of its instance.
+  const isPlanned = isDrained || change.status === "maintenance";
+  if (isPlanned && (["warn", "bad"].includes(said.tone) || name === "member-left")) {
+    Object.assign(said, { text: SWITCH_OFF_TEXTS.get(name) ?? `${said.text} during maintenance`, tone: "quiet" });
+  }
   const isStarting = (check ? [check] : (instance?.checks ?? [])).map(readCheck).some(({ id, status }) => isStartCheck(id) && status === "critical");
   if (isStarting && !change.previous && name !== "instance-health") said.tone = "quiet";
   const event = { index: change.index, at: change.at_unix_ms, node: change.node, name, service: null, count: 1, group: null, ...said };
@@ -134,7 +158,7 @@ export function describe(change, isDrained) {
   }
   if (!instance) return { ...event, kind: "member", subject: change.node };
   const ofInstance = { ...event, kind: "service", subject: instance.service.ID, ids: [instance.service.ID], service: instance.service.Service };
-  if (name === "instance-deregistered" && change.reason === "crashed") return { ...ofInstance, text: "crashed", tone: "bad" };
+  if (name === "instance-deregistered" && change.reason === "crashed") return ofInstance;
   // When a host fails, all its instances change at the same time and with the same text.
   const text = name === "instance-registered" ? `registered, ${isStarting ? "starting" : instance.status}` : said.text;
   return { ...ofInstance, text, group: `${change.node}\u0000${text}` };

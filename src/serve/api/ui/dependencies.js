@@ -1,11 +1,11 @@
-// The view of who depends on what: a map, a list of services with their dependents, and a table of all edges. Proxies and
-// monitors look up nearly everything, so their edges are folded unless the reader asks for them.
+// The view of who depends on what: a map, a list of services with their dependents, and a table of all edges. Some callers,
+// such as monitors, look up nearly every service, so their edges are folded unless the reader asks for them.
 
 import { CallerSurvey } from "./callers.js";
 import { DependencyDiagram } from "./diagram.js";
 import { h, setText } from "./dom.js";
 import { byName, count, hasWords, plural, searchable, searchWords, since } from "./format.js";
-import { DependencyGraph, source, target, vertexOf } from "./graph.js";
+import { DependencyGraph, isThroughProxy, source, target, vertexOf } from "./graph.js";
 import { ImpactList } from "./impact.js";
 import { link } from "./instances.js";
 import { parameter, setParameters } from "./range.js";
@@ -18,7 +18,7 @@ import { Table } from "./table.js";
 /** A map with more is not readable, and its layout blocks the page. The lists have all of them. */
 const BOXES_MAX = 120;
 const EDGES_MAX = 300;
-const LEGEND = "Arrows lead from callers to services; a dashed arrow means that the lookup returned no instance. Square boxes are hosts with callers whose service is unknown. Drag to pan, and Ctrl-scroll to zoom.";
+const LEGEND = "Arrows lead from callers to services; a dashed arrow means that the lookup returned no instance. Square boxes are hosts with a proxy, or with callers whose service is unknown. Drag to pan, and Ctrl-scroll to zoom.";
 const phone = matchMedia("(max-width: 640px)");
 
 /** @param {DependencyGraph} graph */
@@ -28,7 +28,7 @@ function isTooLarge({ vertices, edges }) {
 
 /** @type {Column<Edge>[]} */
 const COLUMNS = [
-  { id: "from", label: "Caller", value: (it) => source(it).key, cell: (it) => [link(it.from_host ? "members" : "services", it.from), it.from_host && h("span", { class: "tag" }, "host"), it.broad && h("span", { class: "tag" }, "proxy or monitor")], order: (a, b) => byName(a.from, b.from) || byName(a.service, b.service) },
+  { id: "from", label: "Caller", value: (it) => `${source(it).key} ${isThroughProxy(it)}`, cell: (it) => [link(it.from_host ? "members" : "services", it.from), it.from_host && h("span", { class: "tag" }, "host"), isThroughProxy(it) && h("span", { class: "tag" }, "proxy"), it.broad && h("span", { class: "tag" }, "looks up nearly every service")], order: (a, b) => byName(a.from, b.from) || byName(a.service, b.service) },
   { id: "to", label: "Depends on", value: (it) => target(it).key, cell: (it) => (it.cluster === null ? link("services", it.service) : `${it.service} in ${it.cluster}`), order: (a, b) => byName(a.service, b.service) || byName(a.from, b.from) },
   { id: "hosts", label: "Hosts", class: "number-cell", value: (it) => it.hosts, cell: (it) => count(it.hosts), order: (a, b) => b.hosts - a.hosts },
   { id: "interfaces", label: "Interfaces", value: (it) => it.interfaces.join(), cell: (it) => it.interfaces.join(", ") },
@@ -115,14 +115,14 @@ export class Dependencies {
   #show() {
     const broad = (this.#edges ?? []).filter((edge) => edge.broad);
     this.#unfoldChoice.hidden = broad.length === 0;
-    setText(this.#unfoldText, `Show ${plural(new Set(broad.map((edge) => source(edge).key)).size, "proxy or monitor", "proxies and monitors")}`);
+    setText(this.#unfoldText, `Show ${plural(new Set(broad.map((edge) => source(edge).key)).size, "caller that looks", "callers that look")} up nearly every service`);
     this.#results.hidden = this.#edges === null;
     if (this.#edges === null) return;
     this.#folded = this.#unfold.checked ? [] : broad;
     this.#graph = new DependencyGraph(this.#edges.filter((edge) => this.#unfold.checked || !edge.broad));
     const words = searchWords(this.#search.value);
     const matches = this.#graph.edges.filter((edge) => hasWords(searchable(`${edge.from} ${edge.service}`), words));
-    const empty = `No ${words.length === 0 ? "" : "matching "}lookup is known${this.#folded.length > 0 ? ", not counting proxies and monitors" : ""}.`;
+    const empty = `No ${words.length === 0 ? "" : "matching "}lookup is known${this.#folded.length > 0 ? ", not counting callers that look up nearly every service" : ""}.`;
     this.#table.setEmpty(empty);
     this.#table.show(matches);
     let drawn = new DependencyGraph(matches);

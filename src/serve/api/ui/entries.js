@@ -1,6 +1,6 @@
 // A list of events, as the Events view and the timelines show it.
 
-import { eventTone, plannedText } from "./changes.js";
+import { eventTone, SWITCH_OFF_TEXTS, withoutInternalName } from "./changes.js";
 import { h, icon, keyed, setText } from "./dom.js";
 import { clock, count, date, reason, since } from "./format.js";
 
@@ -25,7 +25,17 @@ function isCrash({ event, reason }) {
  * @param {Entry} entry
  */
 function isDuringMaintenance({ event, reason }) {
-  return reason === "maintenance" && /^(member|service)-/.test(event);
+  return reason === "maintenance" && event !== "instance-excluded" && event !== "instance-included";
+}
+
+/**
+ * Whether an operator has asked for what happened. A service that has no instance and no health was deregistered, because one that
+ * has lost its last instance in any other way has vanished.
+ * @param {Entry} entry
+ */
+function isPlanned(entry) {
+  const { event, reason, status } = entry;
+  return isDuringMaintenance(entry) || reason === "starting" || (reason === "empty" && !status) || (event === "gap" && reason === "down");
 }
 
 /**
@@ -33,8 +43,10 @@ function isDuringMaintenance({ event, reason }) {
  * @param {Entry} entry
  */
 export function textOf(entry) {
-  if (isDuringMaintenance(entry)) return plannedText(entry.event, entry.text, entry.count);
-  return isCrash(entry) ? "crashed" : entry.text;
+  if (isCrash(entry)) return "crashed";
+  // The text of a folded line has names, so it stays.
+  const ofSwitchOff = isDuringMaintenance(entry) && (entry.count ?? 1) === 1 && SWITCH_OFF_TEXTS.get(entry.event);
+  return ofSwitchOff || withoutInternalName(entry.text, entry.check);
 }
 
 /**
@@ -43,7 +55,7 @@ export function textOf(entry) {
  */
 export function toneOf(entry) {
   if (isCrash(entry)) return "bad";
-  if (isDuringMaintenance(entry) || entry.reason === "starting") return "quiet";
+  if (isPlanned(entry)) return "quiet";
   return entry.tone ?? eventTone(entry.event, entry.status);
 }
 

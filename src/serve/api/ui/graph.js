@@ -16,7 +16,7 @@ import { serviceHealth, UNKNOWN_HEALTH } from "./health.js";
  * @property {string[]} interfaces
  * @property {number} last_unix_ms
  * @property {boolean} returned
- * @property {boolean} broad It comes from a caller of nearly every service, such as a proxy or a monitor.
+ * @property {boolean} broad It comes from a caller that looks up nearly every service.
  */
 
 /**
@@ -34,6 +34,11 @@ import { serviceHealth, UNKNOWN_HEALTH } from "./health.js";
  */
 export function vertexOf(kind, name) {
   return { key: `${kind}/${encodeURIComponent(fold(name))}`, kind, name };
+}
+
+/** @param {Edge} edge */
+export function isThroughProxy({ interfaces }) {
+  return interfaces.includes("proxy");
 }
 
 /** @param {Edge} edge */

@@ -44,11 +44,13 @@ export function memberCounts(store) {
 /** What the title of the tab warns about. */
 export function troubleOf(store) {
   const outages = unhealthyServices(store).filter(({ status }) => status === "critical");
+  const silent = store.silentProxies.filter(({ node }) => !store.isDrained(node)).length;
   const counts = [
     [memberCounts(store).failed, "failed"],
     ...[...Map.groupBy(outages, ({ words }) => words)].map(([words, services]) => [services.length, words]),
     [crashedTotal(store), "crashed"],
     [[...store.instances.values()].filter(({ status }) => status === "critical").length, "critical"],
+    [silent, silent === 1 ? "silent proxy" : "silent proxies"],
   ];
   return [...(store.doubt === null ? [] : ["stale"]), ...counts.filter(([n]) => n > 0).map(([n, word]) => `${count(n)} ${word}`)];
 }
@@ -180,6 +182,8 @@ export class Header {
     } else if (link.state === "broken") {
       const why = link.error?.status ? `The agent rejected the request: ${link.error.message}` : "The agent cannot be reached.";
       told = ["bad", "broken", `${why} This page ${currentAt === null ? "" : `shows the state of ${since(currentAt)} and `}tries again.`];
+    } else if (link.state === "refused" && link.error?.wantsToken) {
+      told = ["bad", "token", "This agent requires a token."];
     } else if (link.state === "refused") {
       told = ["bad", "refused", `The agent rejected the request: ${link.error?.message ?? "no reason given"}${link.error?.status === 403 ? ". Reload the page to try again." : ""}`];
     } else if (link.state === "live" && this.#store.isStatusStale) {

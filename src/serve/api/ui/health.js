@@ -42,18 +42,23 @@ export const HEALTHS = new Map([
 /** @type {ServiceHealth} */
 export const UNKNOWN_HEALTH = { status: "unknown", words: "unknown", counts: null };
 
+/** @param {HealthReport | undefined} report */
+export function crashedCount(report) {
+  return report?.crashes?.length ?? 0;
+}
+
 /**
  * The number of a service's crashed instances that are no longer registered, and so are missing from all other counts.
  * @param {Store} store
  * @param {HealthReport | undefined} report
  */
-export function crashedCount(store, report) {
+export function unregisteredCount(store, report) {
   return (report?.crashes ?? []).filter(({ node, id }) => !store.instances.has(`${fold(node)}\u0000${id}`)).length;
 }
 
 /** @param {Store} store */
 export function crashedTotal(store) {
-  return [...(store.healths?.values() ?? [])].reduce((sum, report) => sum + crashedCount(store, report), 0);
+  return [...(store.healths?.values() ?? [])].reduce((sum, report) => sum + crashedCount(report), 0);
 }
 
 /**
@@ -72,7 +77,9 @@ function countsOf(store, name) {
  */
 function ofReport(store, report) {
   const { words, status } = HEALTHS.get(report.health) ?? { words: report.health, status: "warning" };
-  return { words, status: report.drained ? "maintenance" : status, counts: countsOf(store, report.service), report };
+  const counts = countsOf(store, report.service);
+  if (!report.drained) return { words, status, counts, report };
+  return { words: report.health === "vanished" ? "down in maintenance" : words, status: "maintenance", counts, report };
 }
 
 /**

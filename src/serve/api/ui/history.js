@@ -12,6 +12,7 @@ import { cluster, getJson, Refused } from "./api.js";
  * @property {string | null} node
  * @property {string | null} service
  * @property {string | null} [id]
+ * @property {string | null} [check]
  * @property {number | null} [until_unix_ms]
  * @property {string | null} [status]
  * @property {string | null} [reason]
@@ -73,7 +74,7 @@ async function request(path, query, signal) {
  * @returns {Promise<Entry[]>} Oldest first.
  */
 export function fetchEntries(query, signal) {
-  return request("/v1/shoal/history", { ...query, limit: String(ENTRIES_MAX) }, signal);
+  return request("/v1/shoal/history", { limit: String(ENTRIES_MAX), ...query }, signal);
 }
 
 /**

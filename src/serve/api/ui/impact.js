@@ -3,7 +3,7 @@
 
 import { h, icon, refill } from "./dom.js";
 import { byName, count, hasWords, plural, searchable } from "./format.js";
-import { source, target, vertexHealth, vertexOf } from "./graph.js";
+import { isThroughProxy, source, target, vertexHealth, vertexOf } from "./graph.js";
 import { link } from "./instances.js";
 import { countsText, ratioText } from "./routing.js";
 import { severity } from "./store.js";
@@ -51,13 +51,13 @@ export class ImpactList {
   showAll(graph, folded, words) {
     const registered = this.#store.serviceNames().map((name) => vertexOf("service", name));
     const vertices = new Map([...graph.vertices.values(), ...registered].map((vertex) => [vertex.key, vertex]));
-    const proxied = new Set(folded.map((edge) => target(edge).key));
+    const hasFolded = new Set(folded.map((edge) => target(edge).key));
     const rows = [...vertices.values()].filter(({ kind, name }) => kind !== "host" && hasWords(searchable(name), words)).map((vertex) => this.#row(vertex));
     rows.sort((a, b) => severity(b.status) - severity(a.status) || byName(a.name, b.name));
     for (const row of rows.slice(0, ROWS_MAX)) {
       const { size } = graph.dependents(row);
       if (size > 0) row.remark = plural(size, "dependent");
-      else if (proxied.has(row.key)) row.remark = "folded callers";
+      else if (hasFolded.has(row.key)) row.remark = "folded callers";
     }
     this.#fill(rows, () => [drawGroup("Services", rows)]);
   }
@@ -71,22 +71,24 @@ export class ImpactList {
     /** @param {Map<string, Reached>} reached */
     const rowsOf = (reached) => [...reached.values()].map(({ vertex, distance }) => this.#row(vertex, distance > 1 ? "indirect" : ""));
     const dependents = rowsOf(graph.dependents(selected));
+    const proxies = new Set(graph.edges.filter((edge) => isThroughProxy(edge) && target(edge).key === selected.key).map((edge) => source(edge).key));
+    for (const row of dependents.filter(({ key }) => proxies.has(key))) row.remark = "proxy";
     const dependencies = rowsOf(graph.dependencies(selected)).sort((a, b) => severity(b.status) - severity(a.status));
-    const proxies = folded.filter((edge) => target(edge).key === selected.key).map((edge) => this.#row(source(edge)));
-    const isProxy = folded.some((edge) => source(edge).key === selected.key);
+    const broad = folded.filter((edge) => target(edge).key === selected.key).map((edge) => this.#row(source(edge)));
+    const isBroad = folded.some((edge) => source(edge).key === selected.key);
     const row = this.#row(selected);
-    this.#fill([row, dependents, dependencies, proxies, isProxy], () => [
+    this.#fill([row, dependents, dependencies, broad, isBroad], () => [
       h(
         "div",
         { class: "impact-head" },
         h("div", { class: "card-head" }, h("h3", {}, row.name), h("a", { class: "close", href: "#/callers", "aria-label": "Clear the selection" }, icon("close"))),
         row.status !== "unknown" && h("p", { class: `part is-${row.status}` }, icon(row.status), row.words, row.counts && `: ${countsText(row.counts)}`),
-        isProxy && h("p", { class: "muted" }, "Its lookups as a proxy or monitor are folded."),
+        isBroad && h("p", { class: "muted" }, "It looks up nearly every service, so those lookups are folded."),
         row.kind === "service" && link("services", row.name, "Instances and timeline"),
         row.kind === "host" && link("members", row.name, "Member details"),
       ),
       drawGroup("Dependents", dependents),
-      proxies.length > 0 && drawGroup("Proxies and monitors", proxies),
+      broad.length > 0 && drawGroup("Callers that look up nearly every service", broad),
       drawGroup("Depends on", dependencies),
     ]);
   }

@@ -1,6 +1,6 @@
 // The table of instances, and the details of one instance with all its checks.
 
-import { isStartCheck } from "./changes.js";
+import { isBuiltInCheck, isStartCheck, NODE_DRAIN } from "./changes.js";
 import { h, icon } from "./dom.js";
 import { byName, endpoint, fold, percent, plural, reason as inOneLine, since, withHostState } from "./format.js";
 import { badge } from "./header.js";
@@ -27,14 +27,32 @@ export function pairs(entries) {
   return list.length === 0 ? null : h("span", { class: "tags" }, list.map(([key, value]) => h("span", { class: "tag" }, `${key}=${value}`)));
 }
 
-/** The checks of the host of an instance, or of a node by its name. */
+/**
+ * The checks of the host of an instance, or of a node by its name. A restarted agent remembers when a host went down, but dates
+ * its drain from the restart. That time would read as if the drain had followed the outage, so the drain then has none.
+ */
 export function nodeChecks(store, node) {
-  return [...(store.nodeChecks.get(fold(node))?.values() ?? [])];
+  const member = store.members.get(fold(node));
+  const downSince = member && member.status !== "alive" && member.since_unix_ms > 0 ? member.since_unix_ms : Infinity;
+  const checks = [...(store.nodeChecks.get(fold(node))?.values() ?? [])];
+  return checks.map((check) => (check.id === NODE_DRAIN && check.since > downSince ? { ...check, since: 0 } : check));
 }
 
 /** The check to show while all pass. `shoal run` adds a heartbeat and a start check, which say less than the user's own. */
 export function mainCheck(checks) {
   return checks.find(({ type }) => type !== "ttl") ?? checks.find(({ id }) => !isStartCheck(id)) ?? null;
+}
+
+/**
+ * Divides the checks of an instance into its user's and those that Shoal has added. The heartbeat of `shoal run` has the default ID
+ * of a check, unless the user has taken that.
+ */
+export function splitChecks(instance) {
+  const checks = [...instance.checks.values()];
+  const hasPlainHeartbeat = checks.some(({ id }) => isStartCheck(id)) && !checks.some(({ id }) => id.startsWith("_holder:"));
+  const isHeartbeat = ({ id, type }) => hasPlainHeartbeat && id === `service:${instance.id}` && type === "ttl";
+  const { own = [], added = [] } = Object.groupBy(checks, (check) => (isBuiltInCheck(check.id) || isHeartbeat(check) ? "added" : "own"));
+  return { own, added: added.map((check) => (isHeartbeat(check) ? { ...check, name: "heartbeat of the command" } : check)) };
 }
 
 /** The agent's reason for the status of an instance, or else the output of its main check. */
@@ -166,7 +184,8 @@ const order = (a, b) => severity(b.status) - severity(a.status) || byName(a.id, 
 /** All details of an instance. */
 export function instanceCard(store, instance) {
   const node = nodeChecks(store, instance.node).sort(order);
-  const own = [...instance.checks.values()].sort(order);
+  const { own, added } = splitChecks(instance);
+  const [passing, failing] = [true, false].map((passes) => added.filter(({ status }) => (status === "passing") === passes));
   const item = (check) => checkItem(check, instance.status);
   const { routing, weights } = instance;
   const container = instance.meta.get("container");
@@ -196,7 +215,10 @@ export function instanceCard(store, instance) {
     ),
     h("dl", { class: "facts" }, facts.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value)))),
     h("h4", {}, plural(own.length, "check")),
-    own.length > 0 && h("ul", { class: "checks" }, own.map(item)),
+    own.length > 0 && h("ul", { class: "checks" }, own.sort(order).map(item)),
+    added.length > 0 && h("h4", {}, "Added by Shoal"),
+    failing.length > 0 && h("ul", { class: "checks" }, failing.sort(order).map(item)),
+    passing.length > 0 && h("p", { class: "muted" }, `Passing: ${passing.map(({ name, id }) => name || id).join(", ")}.`),
     h("h4", {}, `Checks of its node ${instance.node}`),
     h("ul", { class: "checks" }, node.map(item)),
   );

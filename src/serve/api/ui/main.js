@@ -3,6 +3,7 @@
 import { Access } from "./access.js";
 import { cluster, forgetDenials, getIndexed, getJson, Refused } from "./api.js";
 import { InitialContents } from "./changes.js";
+import { loadDepartures } from "./departures.js";
 import { Dependencies } from "./dependencies.js";
 import { setAttribute } from "./dom.js";
 import { Events } from "./events.js";
@@ -19,7 +20,7 @@ import { Stream } from "./stream.js";
 
 const STATUS_EVERY_MS = 2000;
 const PATIENCE_MS = 5000;
-/** Interval for round-trip times, coordinates, outputs of checks and refusals. They are not part of the stream of changes. */
+/** Interval for round-trip times, coordinates, outputs of checks, proxies and refusals. They are not part of the stream of changes. */
 const PLACES_EVERY_MS = 10000;
 /**
  * Time after which a hidden tab closes its connection. Browsers allow six connections to an agent for all tabs
@@ -59,6 +60,9 @@ let shown = null;
 let running = 0;
 let snapshotCount = 0;
 let naming = null;
+let departures = null;
+/** The generation of an agent that is too old to know proxies. */
+let withoutProxies = null;
 let hiddenSince = null;
 let behindSince = null;
 /** `idle`, `asking`, or `again` if something has changed since the pending request for the routing was sent. */
@@ -130,7 +134,7 @@ addEventListener("keydown", (event) => {
     event.target.dispatchEvent(new Event("input"));
     event.target.blur();
   } else if (event.key === "Escape" && !typing) {
-    main.querySelector("a.close")?.click();
+    (main.querySelector("a.close") ?? main.querySelector("[data-open] a.back"))?.click();
   }
 });
 document.getElementById("skip").addEventListener("click", (event) => {
@@ -177,6 +181,7 @@ async function start() {
     return;
   }
   pollStatus(run);
+  refreshProxies();
   views.refusals.refresh();
   if (needsMembers()) refreshPlaces();
 }
@@ -189,6 +194,7 @@ function stop() {
   focused?.stop();
   focused = null;
   naming?.abort();
+  departures?.abort();
 }
 
 function follow(large) {
@@ -209,6 +215,10 @@ function take(type, data) {
   if (type === "snapshot") {
     store.takeSnapshot(data);
     takeHistory(data.index);
+    departures?.abort();
+    departures = new AbortController();
+    // A member whose drain is unknown is shown as left, which is true too.
+    loadDepartures(store, departures.signal).catch(() => {});
   } else if (type === "change") {
     const event = store.takeChange(data);
     if (event) header.announce(event);
@@ -234,10 +244,12 @@ async function refreshRouting() {
       else if (service !== undefined) store.takeCauses(await getJson(`/v1/shoal/routing?causes&service=${encodeURIComponent(service)}`));
       if (service !== undefined) store.takeShares(await getJson(`/v1/shoal/routing?service=${encodeURIComponent(service)}`));
     } catch {
-      // The page claims nothing, and asks again within seconds.
-      store.takeShares([]);
-      store.takeCauses(null);
-      store.takeHealths(null);
+      // While the banner dates the whole page, the known outages stay. Otherwise they would pass for current ones.
+      if (store.link.state === "live" && store.doubt === null) {
+        store.takeShares([]);
+        store.takeCauses(null);
+        store.takeHealths(null);
+      }
     }
     await new Promise((resolve) => setTimeout(resolve, ROUTING_EVERY_MS));
   }
@@ -356,6 +368,20 @@ async function refreshPlaces() {
   }
 }
 
+/** The agent knows only the proxies of its own cluster. */
+async function refreshProxies() {
+  const { generation } = store.status;
+  if (cluster() !== null || withoutProxies === generation) return;
+  try {
+    store.takeSilentProxies((await getJson("/v1/shoal/proxies")).silent ?? []);
+  } catch (error) {
+    // After any other error the next attempt follows soon, and the header already reports an unreachable agent.
+    if (!(error instanceof Refused) || error.status !== 404) return;
+    withoutProxies = generation;
+    store.takeSilentProxies([]);
+  }
+}
+
 /** Requests the current outputs of all failing checks, and of the passing ones on view. */
 async function refreshOutputs() {
   if (store.link.state !== "live" || !store.ready) return;
@@ -374,6 +400,7 @@ setInterval(() => {
   if (store.link.state !== "live") return;
   // Time alone can change the health of a service.
   refreshRouting();
+  refreshProxies();
   views.refusals.refresh();
   // The next attempt follows soon, and the header already reports an unreachable agent.
   offerClusters().catch(() => {});

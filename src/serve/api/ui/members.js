@@ -25,10 +25,11 @@ function born(generation) {
 
 /** Since when a member has had its state. A drain and the power-off that follows it each have their own time. */
 function stateTimes(store, member, remoteSince) {
-  const drain = store.stateOf(member).status === "maintenance" && store.nodeChecks.get(member.key).get(NODE_DRAIN);
+  const isDrained = store.isDrained(member.name);
+  const drainedSince = nodeChecks(store, member.name).find(({ id }) => id === NODE_DRAIN)?.since;
   return [
-    drain && (remoteSince ? `drained remotely at ${since(remoteSince)}` : drain.since > 0 && `drained since at least ${since(drain.since)}`),
-    member.status !== "alive" && member.since_unix_ms > 0 && `${drain ? "down " : ""}since at least ${since(member.since_unix_ms)}`,
+    isDrained && (remoteSince ? `drained remotely at ${since(remoteSince)}` : drainedSince > 0 && `drained since at least ${since(drainedSince)}`),
+    member.status !== "alive" && member.since_unix_ms > 0 && `${isDrained ? "down " : ""}since at least ${since(member.since_unix_ms)}`,
   ].filter(Boolean);
 }
 
@@ -210,12 +211,14 @@ export class Members {
     const member = store.members.get(fold(this.#chosen));
     setText(this.#heading, member?.name ?? this.#chosen);
     const checks = nodeChecks(store, this.#chosen);
-    patch(this.#facts, JSON.stringify([member ?? null, [...(member?.tags ?? [])], checks, store.ready, this.#drains.sinceOf(this.#chosen)]), () => {
+    patch(this.#facts, JSON.stringify([member ?? null, [...(member?.tags ?? [])], checks, store.drainReason(this.#chosen), store.ready, this.#drains.sinceOf(this.#chosen)]), () => {
       const back = h("a", { class: "back", href: "#/members" }, icon("back"), "Members");
       const close = h("a", { class: "close", href: "#/members", "aria-label": "Close this member" }, icon("close"));
       if (!member) return [back, h("p", { class: "empty" }, store.ready ? "There is no member with this name." : "Loading …")];
       const facts = [
         ["State", [...this.#stateOf(member), member.flapping && h("span", { class: "tag" }, "flapping: lookups prefer other instances")]],
+        // The check that has this reason has left the catalog.
+        ...(member.status === "left" && store.drainReason(member.name) ? [["Maintenance", store.drainReason(member.name)]] : []),
         ["Round trip", member.rtt_ms === null ? "not measured yet" : `${shortTime(rtt(member))} from here`],
         ["Address", h("span", { class: "mono" }, address(member.address))],
         ["Tags", pairs(member.tags) ?? "–"],

@@ -5,8 +5,9 @@ import { ServiceCallers } from "./callers.js";
 import { h, icon, keyed, patch, refill, setAttribute, setText, svg } from "./dom.js";
 import { byName, count, fold, hasWords, plural, searchable, searchWords, since } from "./format.js";
 import { badge } from "./header.js";
-import { crashedCount, serviceHealth, unhealthyServices } from "./health.js";
+import { crashedCount, serviceHealth, unhealthyServices, unregisteredCount } from "./health.js";
 import { cardSignature, columns, instanceCard, tags } from "./instances.js";
+import { silentProxyItem } from "./proxies.js";
 import { parameter, selectFromUrl, setParameters } from "./range.js";
 import { countsText, groupText, ratioText } from "./routing.js";
 import { hasProblem, severity } from "./store.js";
@@ -233,8 +234,10 @@ export class Services {
     const hadFocus = element.contains(document.activeElement);
     const { status, words, counts, report } = row.health;
     const isKnown = status !== "unknown";
-    const crashed = crashedCount(this.#store, report);
-    const groups = [...(counts?.groups ?? []), ...(crashed > 0 ? [{ size: crashed, label: "crashed", tone: "critical" }] : [])];
+    const withCrashed = (size) => [...(counts?.groups ?? []), ...(size > 0 ? [{ size, label: "crashed", tone: "critical" }] : [])];
+    const groups = withCrashed(crashedCount(report));
+    // A crashed instance that is still registered has its share already.
+    const unregistered = unregisteredCount(this.#store, report);
     // The numbers alone would make these look healthy.
     const remark = isKnown && !["healthy", "degraded", "unavailable"].includes(words) && words;
     const why = [remark, groups.map(groupText).join(", ")].filter(Boolean).join(" · ");
@@ -251,7 +254,7 @@ export class Services {
         h("span", { class: "service-name" }, row.name),
         h("span", { class: "service-sum" }, counts && ratioText(counts)),
         why !== "" && h("span", { class: "service-why" }, why),
-        counts && shareBar(groups, counts.all + crashed),
+        counts && shareBar(withCrashed(unregistered), counts.all + unregistered),
       ),
     );
     if (hadFocus) element.firstChild.focus({ preventScroll: true });
@@ -305,12 +308,15 @@ export class Services {
     const narrowed = this.#isNarrowed();
     const causes = narrowed ? [] : causesOf(store);
     const problems = unhealthyServices(store).filter((health) => this.#fitsService(health.report.service, health)).sort(byUrgency);
+    const proxies = store.silentProxies
+      .map((proxy) => ({ ...proxy, status: store.isDrained(proxy.node) ? "maintenance" : "warning" }))
+      .filter((proxy) => this.#fitsService(`${proxy.node} proxy ${proxy.listen}`, proxy));
     const limit = parameter("all") === "" ? CAUSES_MAX : Infinity;
     for (const [element, isPlanned] of [[this.#card, false], [this.#planned, true]]) {
-      const [services, hosts] = [problems, causes].map((all) => all.filter(({ status }) => (status === "maintenance") === isPlanned));
+      const [services, hosts, silent] = [problems, causes, proxies].map((all) => all.filter(({ status }) => (status === "maintenance") === isPlanned));
       // Hosts come first, because one of them can be the cause of many unhealthy services.
-      const list = () => h("ul", { class: "causes" }, firstItems(hosts, limit, causeItem, "host"), firstItems(services, limit, problemItem, "service"));
-      patch(element, JSON.stringify([services, hosts, limit]), () => (services.length + hosts.length === 0 ? null : list()));
+      const list = () => h("ul", { class: "causes" }, firstItems(hosts, limit, causeItem, "host"), firstItems(silent, limit, silentProxyItem, "proxy", "proxies"), firstItems(services, limit, problemItem, "service"));
+      patch(element, JSON.stringify([services, hosts, silent, limit]), () => (services.length + hosts.length + silent.length === 0 ? null : list()));
     }
     if (store.large) {
       setText(this.#heading, "A large cluster");
@@ -328,7 +334,7 @@ export class Services {
       const explained = new Set(causes.map(({ node }) => fold(node)));
       rows = rows.filter((instance) => !explained.has(fold(instance.node)) || [...instance.checks.values()].some(({ status }) => status !== "passing"));
     }
-    this.#attention.element.hidden = rows.length === 0 && problems.length + causes.length > 0;
+    this.#attention.element.hidden = rows.length === 0 && problems.length + causes.length + proxies.length > 0;
     this.#attention.setEmpty(
       !store.ready ? "" : narrowed ? "No instance matches." : store.doubt !== null ? `Unknown: ${store.doubt}.` : store.serviceNames().length === 0 ? "Nothing is registered in this cluster yet. Try: shoal register web --port 8080" : "No instance needs attention.",
     );

@@ -11,17 +11,30 @@ import { fetchEntries, fetchInstances } from "./history.js";
 /** @import { Interval, RangePicker } from "./range.js" */
 
 /** @typedef {Interval & { past: PastInstances | null, gap?: Entry }} Span `past` is `null` if it is unread. */
-/** @typedef {Interval & { spans: Span[], entries: Entry[] }} ServicePast */
+/**
+ * `isPartial` says that time ran out, so the unread spans are only not loaded yet. `earlierHealth` is the last event of the
+ * service's health before the range, which is read only if the range begins with a vanished service.
+ * @typedef {Interval & { spans: Span[], entries: Entry[], isPartial?: boolean, earlierHealth?: Entry }} ServicePast
+ */
 
 /** The budget for one range: points in time, and instances in all of them. */
 const SAMPLES_MAX = 160;
 const INSTANCES_MAX = 50000;
 /** No request starts later than this. The next refresh continues from the cache. */
 const READ_MAX_MS = 3000;
+/** A read makes this many requests however slow they are. Both ends of a range move, so with fewer no refresh would get further. */
+const REQUESTS_MIN = 8;
+/** How long a service stays vanished. */
+const VANISHED_MS = 3600000;
 /** Bisection ends at one part in this many of the range. */
 const RESOLUTION = 500;
 /** The agent records routing within a second, so only older states are final. */
 const FINAL_AFTER_MS = 2000;
+
+/** @param {Entry} entry */
+export function isOfHealth({ event }) {
+  return event.startsWith("service-");
+}
 
 /**
  * A text that differs if a change is worth a bisection. The output of a check is not, because it can change all the time.
@@ -91,15 +104,25 @@ export class SpanReader {
     /** @type {Map<number, PastInstances>} */
     const samples = new Map();
     let instances = 0;
+    let requests = 0;
+    let isPartial = false;
     const spans = await divide(shown, entries, async (at) => {
       const known = samples.get(at) ?? this.#cache.get(at);
-      if (samples.size >= SAMPLES_MAX || instances >= INSTANCES_MAX || (!known && performance.now() > deadline)) return null;
+      if (samples.size >= SAMPLES_MAX || instances >= INSTANCES_MAX) return null;
+      if (!known && requests >= REQUESTS_MIN && performance.now() > deadline) {
+        isPartial = true;
+        return null;
+      }
+      if (!known) requests += 1;
       const past = known ?? (await fetchInstances(this.service, at, signal));
       samples.set(at, past);
       instances += past.instances?.length ?? 0;
       return past;
     });
     this.#cache = new Map([...samples].filter(([at]) => at < now - FINAL_AFTER_MS));
-    return { ...shown, spans, entries };
+    const vanished = spans.find(({ past }) => past?.health === "vanished");
+    const hasVanishedEarlier = vanished && !entries.some((entry) => isOfHealth(entry) && entry.at_unix_ms <= vanished.from);
+    const earlier = hasVanishedEarlier ? await fetchEntries({ service: this.service, since: String(Math.max(0, shown.from - VANISHED_MS)), until: String(shown.from) }, signal) : [];
+    return { ...shown, spans, entries, isPartial, earlierHealth: earlier.findLast(isOfHealth) };
   }
 }

@@ -33,6 +33,7 @@ const LEGEND = [
   ["maintenance", "maintenance"],
   ["unknown", "unknown"],
   ["unread", "many changes"],
+  ["loading", "not loaded yet"],
 ];
 
 /**
@@ -161,6 +162,7 @@ export class StateTimeline {
   #takeResult() {
     const { result, problem, isUnavailable } = this.#query;
     if (result !== null || problem !== null) this.#past = result;
+    if (result?.isPartial) this.#query.refresh();
     this.element.hidden = isUnavailable;
     this.#chart.hidden = !this.#past?.spans.length;
     setAttribute(this.#chart, "aria-busy", String(result === null));

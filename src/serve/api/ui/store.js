@@ -13,6 +13,8 @@ export const INSTANCES_MAX = 10000;
 const FRAME_MS = 80;
 /** If more members than this have left, lists and counts fold them. */
 const LEFT_MAX = 3;
+/** The reason with which the manual drains a host that will not come back. */
+const SCALE_IN = /^scale-in([ :,]|$)/;
 
 const SEVERITY = { critical: 3, failed: 3, warning: 2, suspect: 2, maintenance: 1, passing: 0, alive: 0, left: -1 };
 
@@ -67,6 +69,10 @@ export class Store {
   doubt = "not connected";
   /** Whether the linked cluster on view has stopped responding. */
   isLinkSilent = false;
+  /** @type {import("./proxies.js").SilentProxy[]} */
+  silentProxies = [];
+  /** For members that have left, by key: their `generation`, and the reason of their drain as `notes`, or `null` without one. */
+  #departures = new Map();
   #listeners = new Set();
   #dirty = new Set();
   #timer = null;
@@ -94,34 +100,52 @@ export class Store {
   /** Returns whether the members that are gone have changed. */
   #findGone() {
     const members = [...this.members.values()];
-    const left = members.filter(({ status }) => status === "left");
+    const left = members.filter((member) => member.status === "left" && !this.isDrained(member.name));
     const before = this.gone;
     this.gone = new Set([...members.filter(({ gone }) => gone), ...(left.length > LEFT_MAX ? left : [])].map(({ key }) => key));
     return before.size !== this.gone.size || [...before].some((key) => !this.gone.has(key));
   }
 
-  /** Whether the node is in maintenance. */
+  /** Whether the node is in maintenance, or was when it left. */
   isDrained(node) {
-    return this.nodeChecks.get(fold(node))?.has(NODE_DRAIN) ?? false;
+    return this.drainReason(node) !== null;
   }
 
-  /** Whether a member has stopped responding while in maintenance, which is no failure. */
+  /** The operator's reason for the maintenance of a node, which may be empty; `null` if it is not in maintenance. */
+  drainReason(node) {
+    const key = fold(node);
+    return this.#departures.get(key)?.notes ?? this.nodeChecks.get(key)?.get(NODE_DRAIN)?.notes ?? null;
+  }
+
+  /** The members that have left, without the page knowing whether they were drained. */
+  unexplainedLeaves() {
+    return [...this.members.values()].filter(({ key, status, gone }) => status === "left" && !gone && !this.#departures.has(key));
+  }
+
+  /** `notes` is the reason of the drain with which a member left, or `null` if it had none. */
+  takeDeparture(member, notes) {
+    if (!this.#hasLeft(member.key, member.generation)) return;
+    this.#departures.set(member.key, { generation: member.generation, notes: SCALE_IN.test(notes ?? "") ? null : notes });
+    this.changed("members", "services");
+  }
+
+  #hasLeft(key, generation) {
+    const member = this.members.get(key);
+    return member?.status === "left" && member.generation === generation;
+  }
+
+  /** Whether a member has left or stopped responding while in maintenance, which is no failure. */
   isSwitchedOff({ name, status, silent }) {
-    return status !== "left" && (status !== "alive" || silent) && this.isDrained(name);
+    return (status !== "alive" || silent) && this.isDrained(name);
   }
 
   /** The state of a member as every view shows it. `status` selects the symbol and the colour. */
   stateOf(member) {
-    if (this.isDrained(member.name) && member.status !== "left") {
+    if (this.isDrained(member.name)) {
       return { status: "maintenance", word: this.isSwitchedOff(member) ? "down in maintenance" : "in maintenance" };
     }
     if (member.restarting) return { status: member.status, word: "restarting" };
     return member.silent && member.status === "alive" ? { status: "suspect", word: "silent" } : { status: member.status, word: member.status };
-  }
-
-  /** The operator's reason for the maintenance of a node, which may be empty. */
-  drainReason(node) {
-    return this.nodeChecks.get(fold(node))?.get(NODE_DRAIN)?.notes ?? "";
   }
 
   /** The names of all services, including those that have lost their last instance to a crash or with a host. */
@@ -152,6 +176,7 @@ export class Store {
   takeSnapshot(snapshot) {
     if (snapshot.members) {
       this.members = new Map(snapshot.members.map(readMember).map((member) => [member.key, member]));
+      this.#departures = new Map([...this.#departures].filter(([key, { generation }]) => this.#hasLeft(key, generation)));
       this.nodeChecks = new Map();
       for (const raw of snapshot.checks ?? []) this.#putNodeCheck(raw.Node, readCheck(raw));
       this.last = snapshot.index;
@@ -171,7 +196,8 @@ export class Store {
   takeChange(change) {
     this.last = change.index;
     this.currentAt = Date.now();
-    const event = this.feed.takeChange({ ...change, isDrained: this.isDrained(change.node) });
+    const removed = change.kind === "instance-removed" && this.instances.get(`${fold(change.node)}\u0000${change.instance.service.ID}`);
+    const event = this.feed.takeChange({ ...change, isDrained: this.isDrained(change.node) || removed?.health === "maintenance" });
     const ofInstance = change.instance || change.check?.service_id;
     if (!(this.large && ofInstance)) this.apply(change);
     return event;
@@ -184,7 +210,10 @@ export class Store {
     const drained = new Map(changes.filter(isDrain).toReversed().map(({ node, kind, previous }) => [fold(node), kind === "check-removed" || Boolean(previous)]));
     const marked = changes.map((change) => {
       if (isDrain(change)) drained.set(fold(change.node), change.kind !== "check-removed");
-      return { ...change, isDrained: drained.get(fold(change.node)) ?? this.isDrained(change.node) };
+      const isDrained = drained.get(fold(change.node)) ?? this.isDrained(change.node);
+      // A node that is still drained when it returns says so again.
+      if (change.event === "member-left") drained.set(fold(change.node), false);
+      return { ...change, isDrained };
     });
     this.feed.takeHistory(marked, upTo, initialContents);
     this.#markCrashes();
@@ -217,6 +246,11 @@ export class Store {
     this.#markCrashes();
   }
 
+  takeSilentProxies(proxies) {
+    if (JSON.stringify(proxies) !== JSON.stringify(this.silentProxies)) this.changed("services");
+    this.silentProxies = proxies;
+  }
+
   #markCrashes() {
     this.feed.markCrashes([...(this.healths?.values() ?? [])].flatMap((report) => report.crashes ?? []));
   }
@@ -224,11 +258,11 @@ export class Store {
   apply(change) {
     const node = fold(change.node);
     if (change.kind === "member-changed") {
-      const member = readMember(change.member);
-      this.members.set(member.key, member);
+      this.#putMember(readMember(change.member));
     } else if (change.kind === "member-removed") {
       this.members.delete(node);
       this.nodeChecks.delete(node);
+      this.#departures.delete(node);
     } else if (change.kind === "instance-removed") {
       this.#removeInstance(`${node}\u0000${change.instance.service.ID}`);
     } else if (change.instance) {
@@ -237,6 +271,18 @@ export class Store {
       this.#applyCheck(node, change);
     }
     this.changed(change.kind.startsWith("member") ? "members" : "services");
+  }
+
+  #putMember(member) {
+    const before = this.members.get(member.key);
+    this.members.set(member.key, member);
+    if (member.status !== "left") {
+      this.#departures.delete(member.key);
+    } else if (before && before.status !== "left") {
+      this.takeDeparture(member, this.drainReason(member.name));
+      // The checks leave the catalog with their node, and the stream has no changes for them.
+      this.nodeChecks.delete(member.key);
+    }
   }
 
   #applyCheck(node, change) {

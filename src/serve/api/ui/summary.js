@@ -55,11 +55,12 @@ function serviceTiles(store) {
   /** @type {TilePart[]} */
   const degraded = [];
   for (const { status, words, counts, report } of unhealthyServices(store)) {
-    const crashed = crashedCount(store, report);
+    const crashed = crashedCount(report);
     const losses = [counts && counts.returned < counts.all && !report.single_writer && ratioText(counts), crashed > 0 && `${count(crashed)} crashed`];
     const remarks = new Map([
       ["degraded", losses.filter(Boolean).join(", ")],
       ["unavailable", report.drained ? "maintenance" : ""],
+      ["vanished", report.drained ? "maintenance" : words],
     ]);
     (status === "warning" ? degraded : unavailable).push(named("services", report.service, status, remarks.get(report.health) ?? words));
   }
