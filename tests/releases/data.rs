@@ -40,6 +40,9 @@ fn reworded(mut event: Value) -> Value {
     ] {
         event["text"] = event["text"].as_str().expect("is text").replace(then, now).into();
     }
+    if event["text"] == "is unavailable" && event["reason"] == "maintenance" {
+        event["text"] = "is unavailable during maintenance".into();
+    }
     event
 }
 

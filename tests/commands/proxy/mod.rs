@@ -362,11 +362,12 @@ fn proxy_stops_forwarding_while_a_local_instance_has_its_port() {
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "only Linux names the programs of callers")]
 fn proxy_appears_among_the_callers() {
     let (place, agent) = start();
     register(&agent, 'a', serve('a'), json!({}));
-    let _proxy = Proxy::start(&place, &agent, &[]);
+    let proxy = Proxy::start(&place, &agent, &[]);
+
+    proxy.connect_to('a');
 
     agent.get_until("/v1/shoal/callers?service=db", |callers| callers.to_string().contains("shoal-proxy"));
 }

@@ -138,7 +138,7 @@ pub struct ZoneConcentration {
 pub struct UnusedServices {
     /// The registered services that nobody has looked up, sorted by name.
     pub unused: Vec<UnusedService>,
-    /// The services that only [proxies and monitors](operations/callers.md#proxies-and-monitors) look up.
+    /// The services that only [load balancers and monitors](operations/callers.md#load-balancers-and-monitors) look up.
     pub used_only_by: Vec<BroadlyUsedService>,
 }
 
@@ -147,7 +147,7 @@ pub struct UnusedServices {
 pub struct BroadlyUsedService {
     #[serde(flatten)]
     pub service: UnusedService,
-    /// Those proxies and monitors.
+    /// Those load balancers and monitors.
     pub callers: BTreeSet<String>,
 }
 

@@ -21,8 +21,8 @@ use std::time::Duration;
 /// Flags of `shoal proxy`.
 #[derive(Debug, clap::Args)]
 #[command(
-    override_usage = "shoal proxy --names [OPTIONS]\n       \
-    shoal proxy <NAME> --listen <[ADDRESS:]PORT> [OPTIONS]\n       \
+    override_usage = "shoal proxy <NAME> --listen <[ADDRESS:]PORT> [OPTIONS]\n       \
+    shoal proxy --names [OPTIONS]\n       \
     shoal proxy <NAME> --hosts-line [--alias <NAME>]...",
     group = clap::ArgGroup::new("mode").required(true).args(["listen", "names", "hosts_line"]),
     after_help = "With --names, every program of this host can call SERVICE.virtual.consul on any port; see docs/names.md.\n\
