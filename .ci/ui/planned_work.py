@@ -112,10 +112,10 @@ class PlannedWork(OnCall):
         for number, (route, selector, text) in enumerate(
             [
                 ("#/members/patched", ".detail .facts", "down in maintenance.*kernel"),
-                ("#/members?state=maintenance", ".master tbody", "patched.*down in maintenance"),
+                ("#/members?state=maintenance", ".master", "patched.*down in maintenance"),
                 ("#/services", ".planned", "down in maintenance.*patched.*kernel.*down in maintenance.*wiki"),
                 ("#/services?status=maintenance", ".service-list", "wiki"),
-                ("#/events", ".events", "patched left the cluster, and is down in maintenance: kernel"),
+                ("#/events", ".events", "patched left the cluster during maintenance: kernel"),
                 ("#/services/wiki", ".timeline", "Callers got"),
             ]
         ):

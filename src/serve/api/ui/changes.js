@@ -129,7 +129,7 @@ export function eventTone(name, status) {
 /** The events with which a drained host goes down. Every view has the same words for them. */
 export const SWITCH_OFF_TEXTS = new Map([
   ["member-failed", "is down in maintenance"],
-  ["member-left", "left the cluster, and is down in maintenance"],
+  ["member-left", "left the cluster during maintenance"],
 ]);
 
 /**
