@@ -20,6 +20,7 @@ use nix::unistd::{Uid, User};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 use tokio::sync::Notify;
 
 /// A lookup as its interface sees it.
@@ -97,6 +98,7 @@ pub(crate) struct CallerRecorder(Arc<RecorderState>);
 pub(crate) struct WatchRecord {
     recorder: CallerRecorder,
     key: CallerKey,
+    ended_ago: Duration,
 }
 
 impl CallerRecorder {
@@ -122,13 +124,13 @@ impl CallerRecorder {
     /// Records a lookup that stays open.
     pub(crate) fn open_watch(&self, lookup: ObservedLookup<'_>) -> WatchRecord {
         let key = self.write(&self.0.view.load(), lookup, (None, true), CallerTable::open_watch);
-        WatchRecord { recorder: self.clone(), key }
+        WatchRecord { recorder: self.clone(), key, ended_ago: Duration::ZERO }
     }
 
     /// Keeps an earlier lookup current, without counting another one.
     pub(crate) fn keep_current(&self, lookup: ObservedLookup<'_>) -> WatchRecord {
         let key = self.write(&self.0.view.load(), lookup, (None, false), CallerTable::open_watch);
-        WatchRecord { recorder: self.clone(), key }
+        WatchRecord { recorder: self.clone(), key, ended_ago: Duration::ZERO }
     }
 
     pub(super) fn record_proxy(&self, usage: &ProxyUse<'_>) {
@@ -137,7 +139,7 @@ impl CallerRecorder {
 
     pub(super) fn keep_proxy_current(&self, usage: &ProxyUse<'_>) -> WatchRecord {
         let key = self.change_table(usage.uid, |table| table.open_watch(&usage.lookup(), self.now()));
-        WatchRecord { recorder: self.clone(), key }
+        WatchRecord { recorder: self.clone(), key, ended_ago: Duration::ZERO }
     }
 
     /// Records what the alias checks of this host follow now. Call this before the table is read for a survey.
@@ -245,6 +247,11 @@ impl CallerRecorder {
 }
 
 impl WatchRecord {
+    /// For a caller whose end was noticed only this much later.
+    pub(super) fn end(mut self, ago: Duration) {
+        self.ended_ago = ago;
+    }
+
     /// Notes whether the watch's last response had an instance.
     pub(crate) fn set_returned(&self, has_returned: bool) {
         self.recorder.table().set_returned(self.key, has_returned);
@@ -253,7 +260,7 @@ impl WatchRecord {
 
 impl Drop for WatchRecord {
     fn drop(&mut self) {
-        self.recorder.table().close_watch(self.key, self.recorder.now());
+        self.recorder.table().close_watch(self.key, self.recorder.now() - self.ended_ago);
         self.recorder.note_change(false);
     }
 }

@@ -369,5 +369,5 @@ fn proxy_appears_among_the_callers() {
 
     proxy.connect_to('a');
 
-    agent.get_until("/v1/shoal/callers?service=db", |callers| callers.to_string().contains("shoal-proxy"));
+    agent.get_until("/v1/shoal/callers?service=db", |callers| callers["callers"][0]["interface"] == "proxy");
 }

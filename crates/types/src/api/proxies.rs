@@ -58,6 +58,8 @@ responses! {
         services: Vec<ProxyServiceReport>,
         problems: Vec<String>,
         names: Option<ServedNames>,
+        /// The labels of the names without a service that programs have asked for in the last few seconds.
+        asked_in_vain: Vec<String>,
     }
     ProxyServiceReport {
         /// Tells it from the process's other services.
@@ -111,7 +113,7 @@ responses! {
         version: String,
         /// The ID of that process, if the agent can see it.
         pid: Option<i32>,
-        /// Whether it has stopped reporting without a stop.
+        /// Whether it has stopped reporting, or its process has exited, without a stop.
         silent: bool,
         /// Whether a silent proxy's process has exited, if the agent can tell.
         has_exited: Option<bool>,

@@ -127,10 +127,15 @@ impl AgentSummary {
             self.silent_proxies.iter().map(|proxy| format!("{} on {}", proxy.listen, proxy.node)),
         );
         Some(format!(
-            "{} running on this host, with {open} open connection{}{}{}",
+            "{} running on this host, with {open} open connection{}{}{}{}",
             running.len(),
             if open == 1 { "" } else { "s" },
             named("refusing callers", &refused),
+            if running.iter().all(|proxy| proxy.problems.is_empty()) {
+                ""
+            } else {
+                "; `shoal doctor` shows a problem"
+            },
             named("dead or hung", &silent)
         ))
     }

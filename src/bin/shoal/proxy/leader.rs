@@ -35,8 +35,6 @@ const RETIRED_MAX: usize = 8;
 /// A successor that has not exited this long after its stop's deadline is killed.
 const KILL_AFTER: Duration = Duration::from_secs(1);
 
-const RELOAD_TOPIC: &str = "reload";
-
 enum SuccessorEvent {
     Message(SuccessorMessage),
     Exited(io::Result<ExitStatus>),
@@ -225,6 +223,7 @@ impl<'a> ProxyLeader<'a> {
     }
 
     async fn complete_reload(&mut self, id: u32, version: &str) {
+        self.services.log.end_problems();
         let previous = self.serving.replace(id);
         self.order(previous, ProxyOrder::Retire);
         match previous {
@@ -236,7 +235,6 @@ impl<'a> ProxyLeader<'a> {
         }
         let line = format!("reloaded: process {id} of version {version} accepts new connections");
         sd_notify::notify(&[NotifyState::Status(&line)]).ok();
-        self.services.log.end_problem(RELOAD_TOPIC);
         self.services.log.line(line);
         if self.reload.take().is_some_and(|reload| reload.is_repeated) {
             self.begin_reload().await;
@@ -287,6 +285,6 @@ impl<'a> ProxyLeader<'a> {
     /// `systemctl status` and the doctor show it.
     fn report_failure(&self, line: String) {
         sd_notify::notify(&[NotifyState::Status(&line)]).ok();
-        self.services.log.problem(RELOAD_TOPIC, line);
+        self.services.log.problem("reload", line);
     }
 }

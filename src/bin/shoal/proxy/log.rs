@@ -66,8 +66,9 @@ impl ProxyLog {
         self.line(line);
     }
 
-    pub(super) fn end_problem(&self, topic: &str) {
-        self.topics().remove(topic);
+    /// A successor has taken over, and finds out for itself.
+    pub(super) fn end_problems(&self) {
+        self.topics().clear();
     }
 
     pub(super) fn problems(&self) -> Vec<String> {

@@ -30,8 +30,11 @@ pub(crate) async fn serve_port(
     if services.inherited(&label).is_some_and(|service| service.has_instances) {
         follower.insist().await;
     }
-    let identity =
-        ProxyIdentity { client: follower.client().clone(), listen: label.clone(), names: Box::new(|| None) };
+    let identity = ProxyIdentity {
+        client: follower.client().clone(),
+        listen: label.clone(),
+        complete: Box::new(|_| {}),
+    };
     let service =
         PreparedService { label, listener, private_diag: None, follower, log: services.log.clone() };
     let serve =

@@ -7,7 +7,7 @@ use super::services::ProxyServices;
 use super::tally::ServiceTally;
 use nix::unistd::{Uid, User};
 use shoal::client::{Client, Error};
-use shoal_types::api::{ProxyPhase, ProxyReport, ProxyServiceReport, ServedNames};
+use shoal_types::api::{ProxyPhase, ProxyReport, ProxyServiceReport};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -76,7 +76,8 @@ pub(super) struct ProxyIdentity {
     pub(super) client: Client,
     /// `names`, or the address of `--listen`.
     pub(super) listen: String,
-    pub(super) names: Box<dyn Fn() -> Option<ServedNames>>,
+    /// Adds what only the proxy of names knows.
+    pub(super) complete: Box<dyn Fn(&mut ProxyReport)>,
 }
 
 pub(super) struct ProxyReporter<'a> {
@@ -117,9 +118,9 @@ impl<'a> ProxyReporter<'a> {
                 version: shoal::VERSION.to_owned(),
                 phase,
                 problems: self.services.log.problems(),
-                names: (self.identity.names)(),
                 ..ProxyReport::default()
             };
+            (self.identity.complete)(&mut report);
             let head = serde_json::json!(report);
             let name_of = |uid| self.user_names.get(&uid).cloned().unwrap_or_else(|| format!("uid {uid}"));
             let numbers;

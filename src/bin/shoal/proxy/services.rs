@@ -151,7 +151,10 @@ impl ProxyServices {
     }
 
     pub(super) fn order(&self, order: ProxyOrder) {
-        self.has_retired.update(|has_retired| has_retired || order == ProxyOrder::Retire);
+        if order == ProxyOrder::Retire {
+            self.has_retired.set(true);
+            self.log.end_problems();
+        }
         if let ProxyOrder::Stop(wait) = order {
             let deadline = Instant::now() + wait;
             self.stop_deadline

@@ -87,7 +87,17 @@ impl ProxyRegistry {
             silent
                 .extend(String::from_utf8_lossy(value.bytes()).split(' ').take(SILENT_NAMED_MAX).map(proxy));
         }
-        ProxyListing { proxies: self.records().proxies(), silent }
+        // This host's own are more recent than its value.
+        let (proxies, own) = (
+            self.records().proxies(),
+            view.own_member().map(|own| own.record.name.to_string()).unwrap_or_default(),
+        );
+        silent.retain(|proxy| proxy.node != own);
+        let own_silent = proxies.iter().filter(|proxy| proxy.silent);
+        silent
+            .extend(own_silent.map(|proxy| SilentProxy { node: own.clone(), listen: proxy.listen.clone() }));
+        silent.sort_by(|a, b| a.node.cmp(&b.node));
+        ProxyListing { proxies, silent }
     }
 
     pub(crate) fn expose(&self, out: &mut Exposition) {

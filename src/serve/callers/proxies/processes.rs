@@ -30,6 +30,7 @@ pub(super) struct ReportedProcess {
     pub(super) phase: ProxyPhase,
     pub(super) problems: Vec<String>,
     pub(super) names: Option<ServedNames>,
+    pub(super) asked_in_vain: Vec<String>,
     /// By service and label.
     pub(super) services: BTreeMap<(ServiceHash, String), ReportedService>,
     /// The service of each label.
@@ -67,6 +68,7 @@ pub(super) fn total_of(service: &ProxyServiceReport) -> ConnectionCounts {
 pub(super) fn apply_limits(report: &mut ProxyReport) {
     cut(&mut report.version, USER_BYTES_MAX);
     cut_all(&mut report.problems, PROBLEMS_MAX, SENTENCE_BYTES_MAX);
+    cut_all(&mut report.asked_in_vain, NAMES_MAX, LABEL_BYTES_MAX);
     if let Some(names) = &mut report.names {
         cut(&mut names.domain, LABEL_BYTES_MAX);
         cut(&mut names.name_server, USER_BYTES_MAX);

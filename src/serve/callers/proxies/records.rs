@@ -177,15 +177,14 @@ impl ProxyRecords {
                 self.metrics.add_refusing(&known.report.service, elapsed_ms);
             }
         }
-        let missing = report.names.iter().flat_map(|names| &names.without_service);
-        changed.extend(missing.filter_map(|label| process.labels.get(label)));
+        changed.extend(report.asked_in_vain.iter().filter_map(|label| process.labels.get(label)));
         let has_changed_state = process.began == number
             || process.phase != report.phase
             || process.missed_reviews >= SILENT_FROM_REVIEWS;
         (process.pid, process.version, process.phase) = (pid, report.version, report.phase);
         (process.problems, process.names, process.reported_unix_ms) =
             (report.problems, report.names, unix_ms);
-        process.missed_reviews = 0;
+        (process.asked_in_vain, process.missed_reviews) = (report.asked_in_vain, 0);
         if report.phase == ProxyPhase::Serving {
             process.served = number;
         }
@@ -265,7 +264,11 @@ impl ProxyRecords {
     pub(super) fn proxies(&self) -> Vec<LocalProxy> {
         let mut listed = Vec::new();
         for ((_, listen), proxy) in &self.proxies {
-            for (run, newest, silent) in proxy.runs() {
+            for (run, newest, is_silent) in proxy.runs() {
+                // The kernel tells that sooner than the missing reports do.
+                let has_exited =
+                    newest.pid.map(|pid| kill(Pid::from_raw(pid), None) == Err(nix::Error::ESRCH));
+                let silent = is_silent || has_exited == Some(true);
                 let processes = proxy.processes.range((run, 0)..=(run, u32::MAX)).map(|(_, process)| process);
                 let live = Vec::from_iter(processes.filter(|process| {
                     process.phase != ProxyPhase::Ended && process.missed_reviews < SILENT_FROM_REVIEWS
@@ -288,10 +291,7 @@ impl ProxyRecords {
                     version: newest.version.clone(),
                     pid: newest.pid,
                     silent,
-                    has_exited: newest
-                        .pid
-                        .filter(|_| silent)
-                        .map(|pid| kill(Pid::from_raw(pid), None) == Err(nix::Error::ESRCH)),
+                    has_exited: has_exited.filter(|_| silent),
                     reported_unix_ms: newest.reported_unix_ms,
                     open: open.fold(0, u64::saturating_add),
                     refusing: services().filter(is_in_use).filter_map(refusal).collect(),
@@ -372,6 +372,8 @@ fn record_uses(
 ) {
     let Some(recorder) = recorder.filter(|_| !services.is_empty()) else { return };
     let mut uses: BTreeMap<(ServiceHash, String), (ProxyUse<'_>, bool)> = BTreeMap::new();
+    let unheard_for =
+        REVIEW_EVERY * proxy.processes.values().map(|process| process.missed_reviews).min().unwrap_or(0);
     let mut watches = std::mem::take(&mut proxy.watches);
     for (process, is_live, _) in proxy.with_liveness() {
         let is_serving = is_live && process.phase == ProxyPhase::Serving;
@@ -392,9 +394,9 @@ fn record_uses(
             usage.attempts =
                 usage.attempts.saturating_add(total.opened).saturating_add(total.failed_attempts);
             // A proxy of names also follows those that nobody has asked for since its start.
-            let is_wanted = process.names.as_ref().is_none_or(|names| {
-                !report.instances.is_empty() || names.without_service.contains(&report.label)
-            });
+            let is_wanted = listen != NAMES_PROXY
+                || !report.instances.is_empty()
+                || process.asked_in_vain.contains(&report.label);
             if is_serving && (report.is_returned || is_wanted) {
                 usage.has_returned = usage.has_returned.max(Some(report.is_returned));
             }
@@ -406,8 +408,8 @@ fn record_uses(
         recorder.record_proxy(&usage);
         if is_current {
             watches.entry(key).or_insert_with(|| recorder.keep_proxy_current(&usage));
-        } else {
-            watches.remove(&key);
+        } else if let Some(watch) = watches.remove(&key) {
+            watch.end(unheard_for);
         }
     }
     proxy.watches = watches;

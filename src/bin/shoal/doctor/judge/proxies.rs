@@ -19,7 +19,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 DoctorFinding::new(FindingName::ProxyProblem, Severity::Warning, &proxy.listen)
                     .seen(format!("{} has logged: {problem}", describe_proxy(&proxy.listen)))
                     .means("some of its callers may fail or wait, or it may still run an earlier version")
-                    .remedy("fix the cause that the line names; this finding ends an hour after the line, or with a restart of the proxy"),
+                    .remedy("fix the cause that the line names; this finding ends with a successful reload, or an hour after the line"),
             );
         }
         for (service, why) in &proxy.refusing {
@@ -53,7 +53,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         );
     }
     if !facts.proxies.proxies.is_empty() {
-        report.pass_since(before, "proxies", "each proxy on this host reports to the agent");
+        report.pass_since(before, "proxies", "each proxy on this host has reported within 20s");
     }
 }
 

@@ -14,7 +14,7 @@ use crate::proxy::services::{PreparedService, ProxyServices};
 use crate::proxy::store::{SocketKey, SocketSource};
 use futures_util::{StreamExt as _, stream};
 use shoal::client::Client;
-use shoal_types::api::{NAMES_PROXY, ServedNames};
+use shoal_types::api::{NAMES_PROXY, ProxyReport, ServedNames};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -37,6 +37,8 @@ const LOOKUPS_AT_ONCE: usize = 16;
 /// The doctor hears of this many names without a service, for this long after their last use.
 const MISSING_NAMED_MAX: usize = 32;
 const USE_COUNTS_FOR: Duration = Duration::from_hours(1);
+/// Long enough for a report to follow.
+const USE_IS_NEWS_FOR: Duration = Duration::from_secs(7);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 const COMPLAIN_EVERY: Duration = Duration::from_secs(30);
 
@@ -143,29 +145,29 @@ impl NameDirectory {
         ProxyIdentity {
             client: self.client.clone(),
             listen: NAMES_PROXY.to_owned(),
-            names: Box::new(move || Some(own.summary())),
+            complete: Box::new(move |report| own.complete(report)),
         }
     }
 
-    fn summary(&self) -> ServedNames {
+    fn complete(&self, report: &mut ProxyReport) {
         let served = self.served.borrow();
         let is_in_hosts = |served: &ServedName| served.usage.borrow().is_in_hosts;
-        let is_missing = |served: &&Rc<ServedName>| {
-            let is_used =
-                is_in_hosts(served) || served.used_at.get().is_some_and(|at| at.elapsed() < USE_COUNTS_FOR);
-            is_used && served.is_awake() && !served.has_service.get()
+        let is_used =
+            |served: &ServedName, within| served.used_at.get().is_some_and(|at| at.elapsed() < within);
+        let missing = |is_wanted: &dyn Fn(&ServedName) -> bool| {
+            let all = served.values().filter(|served| served.is_awake() && !served.has_service.get());
+            all.filter(|served| is_wanted(served))
+                .take(MISSING_NAMED_MAX)
+                .map(|served| served.label.clone())
+                .collect()
         };
-        ServedNames {
+        report.asked_in_vain = missing(&|served| is_used(served, USE_IS_NEWS_FOR));
+        report.names = Some(ServedNames {
             domain: format!("virtual.{}", self.settings.domain),
             name_server: self.settings.range.name_server().to_string(),
             has_hosts_lines: served.values().any(|served| is_in_hosts(served)),
-            without_service: served
-                .values()
-                .filter(is_missing)
-                .take(MISSING_NAMED_MAX)
-                .map(|served| served.label.clone())
-                .collect(),
-        }
+            without_service: missing(&|served| is_in_hosts(served) || is_used(served, USE_COUNTS_FOR)),
+        });
     }
 
     pub(super) fn address_if_awake(&self, name: &VirtualName) -> Option<Ipv4Addr> {
@@ -177,11 +179,11 @@ impl NameDirectory {
     }
 
     /// Gives the name an address if it has none, and wakes it. The log says why it gets none.
-    pub(super) async fn resolve(self: &Rc<Self>, name: VirtualName) -> Option<Ipv4Addr> {
+    pub(super) async fn resolve(self: &Rc<Self>, name: VirtualName, reads_table: bool) -> Option<Ipv4Addr> {
         let known = self.served.borrow().get(&name).cloned();
         let served = match known {
-            Some(served) => served,
-            None => {
+            Some(served) if !reads_table => served,
+            Some(_) | None => {
                 let label = self.settings.domain.qualify(&name);
                 let entry = self
                     .admit(&name)
@@ -238,7 +240,7 @@ impl NameDirectory {
                 name: name.clone(),
                 label: self.settings.domain.qualify(name),
                 address: entry.address,
-                usage: RefCell::new(entry.usage),
+                usage: RefCell::default(),
                 state: watch::Sender::new(state),
                 asked_at: Cell::new(Instant::now()),
                 used_at: Cell::new(None),
@@ -248,7 +250,9 @@ impl NameDirectory {
             self.tasks.spawn_local(Rc::clone(self).attend(Rc::clone(&served)));
             served
         };
-        Rc::clone(self.served.borrow_mut().entry(name).or_insert_with_key(start))
+        let served = Rc::clone(self.served.borrow_mut().entry(name).or_insert_with_key(start));
+        served.usage.borrow_mut().merge(entry.usage);
+        served
     }
 
     async fn attend(self: Rc<Self>, served: Rc<ServedName>) {

@@ -31,7 +31,8 @@ const ERROR_PAUSE: Duration = Duration::from_millis(50);
 /// What a query needs.
 enum QueryPlan {
     Respond(Option<Vec<u8>>),
-    Reserve(VirtualName),
+    /// With whether the table is read even if the name is known.
+    Reserve(VirtualName, bool),
     Relay(SocketAddr),
 }
 
@@ -90,11 +91,14 @@ async fn serve_connection(names: &Rc<NameDirectory>, mut stream: TcpStream) -> i
 
 fn plan(names: &NameDirectory, query: &[u8]) -> QueryPlan {
     let reply = |rcode, address| QueryPlan::Respond(response_to(query, rcode, address));
-    let Some((text, wants_address)) = question_of(query) else { return reply(Rcode::FORMERR, None) };
+    let Some((text, kind)) = question_of(query) else { return reply(Rcode::FORMERR, None) };
+    let wants_address = [Rtype::A, Rtype::ANY].contains(&kind);
     match names.settings.domain.meaning_of(&text) {
+        // That is how `--hosts-line` announces its change of the table.
+        NameMeaning::Virtual(name) if kind == Rtype::ANY => QueryPlan::Reserve(name, true),
         NameMeaning::Virtual(name) if wants_address => match names.address_if_awake(&name) {
             Some(address) => reply(Rcode::NOERROR, Some(address)),
-            None => QueryPlan::Reserve(name),
+            None => QueryPlan::Reserve(name, false),
         },
         NameMeaning::EmptyNonTerminal if wants_address && is_test(&text) => {
             match names.settings.range.name_server().ip() {
@@ -123,8 +127,8 @@ async fn carry_out(
     let server = match plan {
         QueryPlan::Respond(response) => return response,
         QueryPlan::Relay(server) => server,
-        QueryPlan::Reserve(name) => {
-            let address = names.resolve(name).await;
+        QueryPlan::Reserve(name, reads_table) => {
+            let address = names.resolve(name, reads_table).await;
             if !names.services.is_retired() {
                 return response_to(
                     query,
@@ -139,17 +143,17 @@ async fn carry_out(
     exchange(server, query, is_tcp).await.ok().or_else(|| response_to(query, Rcode::SERVFAIL, None))
 }
 
-/// The name, and whether the query asks for an IPv4 address. A name that is not text is empty.
-fn question_of(query: &[u8]) -> Option<(String, bool)> {
+/// The name and the type of a query of the class IN. A name that is not text is empty.
+fn question_of(query: &[u8]) -> Option<(String, Rtype)> {
     let message =
         Message::from_octets(query).ok().filter(|message| message.header().opcode() == Opcode::QUERY)?;
-    let question = message.sole_question().ok()?;
+    let question = message.sole_question().ok().filter(|question| question.qclass() == Class::IN)?;
     let labels = question
         .qname()
         .iter()
         .map(|label| str::from_utf8(label.as_slice()).ok().filter(|text| !text.contains('.')));
     let text = labels.collect::<Option<Vec<_>>>().unwrap_or_default().join(".");
-    Some((text, question.qclass() == Class::IN && [Rtype::A, Rtype::ANY].contains(&question.qtype())))
+    Some((text, question.qtype()))
 }
 
 /// `None` if the message is not a query, because two servers could otherwise answer each other for ever.
@@ -190,7 +194,7 @@ pub(super) async fn announce(range: NameRange, name: &str) -> Option<Ipv4Addr> {
         return None;
     }
     let mut query = MessageBuilder::new_vec().question();
-    query.push((Name::vec_from_str(name).ok()?, Rtype::A)).ok()?;
+    query.push((Name::vec_from_str(name).ok()?, Rtype::ANY)).ok()?;
     let response =
         Message::from_octets(exchange(range.name_server(), &query.finish(), false).await.ok()?).ok()?;
     Some(response.answer().ok()?.limit_to::<A>().next()?.ok()?.data().addr())
@@ -235,7 +239,7 @@ mod tests {
         let response =
             Message::from_octets(response_to(QUERY, Rcode::NOERROR, Some(address)).unwrap()).unwrap();
 
-        assert_eq!(question_of(QUERY), Some(("WeB.virtual.consul.".to_owned(), true)));
+        assert_eq!(question_of(QUERY), Some(("WeB.virtual.consul.".to_owned(), Rtype::A)));
         assert!(response.is_answer(&Message::from_octets(QUERY).unwrap()) && response.opt().is_some());
         assert_eq!(
             response.answer().unwrap().limit_to::<A>().next().unwrap().unwrap().data().addr(),

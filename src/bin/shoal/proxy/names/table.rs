@@ -51,7 +51,7 @@ impl NameUsage {
         !self.is_in_hosts && self.service.is_none()
     }
 
-    fn merge(&mut self, other: Self) {
+    pub(super) fn merge(&mut self, other: Self) {
         self.is_in_hosts |= other.is_in_hosts;
         self.service = self.service.take().or(other.service);
     }
