@@ -859,3 +859,32 @@ tests:
               summary: "The agent at n1:8500 had to restart probing"
               description: "The watchdog found that the agent had stopped probing members. This is a bug in Shoal. Please report it with the log."
               runbook_url: "docs/alerts.md#shoalprobingrestarted"
+  - name: ShoalProxyDown fires at its first evaluation, and not for a proxy that was stopped
+    interval: 1m
+    input_series:
+      - series: 'shoal_proxies{instance="n1:8500", job="shoal", state="running"}'
+        values: '2x4 1x2 2x5'
+      - series: 'shoal_proxies{instance="n1:8500", job="shoal", state="silent"}'
+        values: '0x4 1x2 0x5'
+      - series: 'shoal_proxies{instance="n2:8500", job="shoal", state="running"}'
+        values: '1x4 0x8'
+      - series: 'shoal_proxies{instance="n2:8500", job="shoal", state="silent"}'
+        values: '0x13'
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: ShoalProxyDown
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: ShoalProxyDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: "n1:8500"
+              job: "shoal"
+            exp_annotations:
+              summary: "A proxy of the agent at n1:8500 has died or hangs"
+              description: "Programs that call through it fail. Run shoal doctor on that host, which names the proxy."
+              runbook_url: "docs/alerts.md#shoalproxydown"
+      - eval_time: 8m
+        alertname: ShoalProxyDown
+        exp_alerts: []

@@ -130,6 +130,15 @@ groups:
           summary: "The service {{ $labels.service }} in {{ $labels.job }} is on a last resort"
           description: "Callers get only instances whose agents have failed, and which no member could verify. Lookups stop returning these instances after five minutes."
           runbook_url: "docs/alerts.md#shoallastresort"
+      - alert: ShoalProxyDown
+        # There is no `for`, because the agent has already waited 16 s, and a stop or a reload never counts as silence.
+        expr: sum without (state) (shoal_proxies{state="silent"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A proxy of the agent at {{ $labels.instance }} has died or hangs"
+          description: "Programs that call through it fail. Run shoal doctor on that host, which names the proxy."
+          runbook_url: "docs/alerts.md#shoalproxydown"
       - alert: ShoalManyMembersFailed
         # An agent that hears nobody fires ShoalCutOff instead.
         expr: |
