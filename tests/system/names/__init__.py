@@ -1,1 +1,1 @@
-"""`shoal proxy --names`: its addresses, its network and its privileges. Also reloads, with `--names` and `--listen`."""
+"""`shoal proxy --names`: its addresses, its network and its privileges. Also reloads and reports of both kinds."""
