@@ -131,8 +131,9 @@ groups:
           description: "Callers get only instances whose agents have failed, and which no member could verify. Lookups stop returning these instances after five minutes."
           runbook_url: "docs/alerts.md#shoallastresort"
       - alert: ShoalProxyDown
-        # There is no `for`, because the agent has already waited 16 s, and a stop or a reload never counts as silence.
         expr: sum without (state) (shoal_proxies{state="silent"}) > 0
+        # The agent has already waited 16 s, and a stop or a reload never counts as silence.
+        for: 0s
         labels:
           severity: critical
         annotations:

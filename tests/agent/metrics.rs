@@ -47,7 +47,7 @@ fn labels(series: &str) -> BTreeSet<&str> {
 #[test]
 fn agent_exposes_exactly_the_metrics_of_the_table() {
     let (_a, _b, first, _second) = agents();
-    // Some metrics exist only with a certificate, or with a drained or hidden service.
+    // Some metrics exist only with a certificate, a proxy, or a drained or hidden service.
     let place = Place::new();
     let settings =
         "https = '127.0.0.1:0'\nprotect = [{ services = ['db'], keys = [] }]\nservice = [{ name = 'db' }]";
@@ -55,6 +55,10 @@ fn agent_exposes_exactly_the_metrics_of_the_table() {
     let drained = place.start("drained", &["--config", &config]);
     drained.put("/v1/agent/service/register", r#"{"Name": "web"}"#);
     drained.put("/v1/agent/maintenance?enable=true", "");
+    let report = r#"{"listen": "names", "run": 1, "phase": "serving", "is_first": true, "services": [
+        {"label": "web", "service": "web", "is_registered": true,
+         "instances": [{"address": "127.0.0.1:80", "counts": {"opened": 1, "proxy_resets": {"silent": 1}}}]}]}"#;
+    assert_eq!(first.put("/v1/shoal/proxies/report", report).status, 200);
     // The figures of the agent's own process may be a second old.
     let mut text = String::new();
     let found = poll(PATIENCE, || {
