@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { countsText, returnedText, tally } from "../../src/serve/api/ui/routing.js";
-import { hasProblem, Store } from "../../src/serve/api/ui/store.js";
+import { hasProblem } from "../../src/serve/api/ui/severity.js";
+import { Store } from "../../src/serve/api/ui/store.js";
 
 const instance = (id, status) => ({ node: "N1", status, service: { ID: id, Service: "web" }, checks: [] });
 const row = (id, status, returned, label, problem) => ({ node: "n1", id, status, returned, label, problem, verdict: returned ? "usable" : "excluded" });

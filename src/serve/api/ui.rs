@@ -46,6 +46,8 @@ const FILES: &[File] = files![
     "api.js",
     "stream.js",
     "store.js",
+    "severity.js",
+    "input.js",
     "changes.js",
     "feed.js",
     "dom.js",

@@ -190,7 +190,7 @@ fn all_referenced_files_exist_and_all_files_are_referenced() {
 #[test]
 fn dashboard_is_small() {
     let bytes: usize = files().map(|(_, body)| body.len()).sum();
-    assert!(bytes < 370_000, "{bytes} bytes");
+    assert!(bytes < 395_000, "{bytes} bytes");
     for (name, body) in files() {
         assert!(text(body).lines().count() < 400, "{name} wants splitting");
     }

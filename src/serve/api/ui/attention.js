@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 import { byName, fold, plural, reason, since } from "./format.js";
 import { badge } from "./header.js";
 import { link, nodeChecks } from "./instances.js";
-import { hasProblem, severity } from "./store.js";
+import { hasProblem, severity } from "./severity.js";
 
 /** @import { Crash, HealthReport, ServiceHealth } from "./health.js" */
 /** @import { Store } from "./store.js" */

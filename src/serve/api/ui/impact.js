@@ -6,7 +6,7 @@ import { byName, count, hasWords, plural, searchable } from "./format.js";
 import { isThroughProxy, source, target, vertexHealth, vertexOf } from "./graph.js";
 import { link } from "./instances.js";
 import { countsText, ratioText } from "./routing.js";
-import { severity } from "./store.js";
+import { severity } from "./severity.js";
 
 /** @import { DependencyGraph, Edge, Reached, Vertex } from "./graph.js" */
 /** @import { ServiceHealth } from "./health.js" */

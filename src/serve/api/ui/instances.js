@@ -5,7 +5,7 @@ import { h, icon } from "./dom.js";
 import { byName, endpoint, fold, percent, plural, reason as inOneLine, since, withHostState } from "./format.js";
 import { badge } from "./header.js";
 import { returnedText, toneOf } from "./routing.js";
-import { severity } from "./store.js";
+import { severity } from "./severity.js";
 
 /** A link to another view. The name is encoded in the address. */
 export function link(part, name, text = name) {

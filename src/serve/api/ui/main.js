@@ -9,10 +9,10 @@ import { setAttribute } from "./dom.js";
 import { Events } from "./events.js";
 import { Metrics } from "./metrics.js";
 import { Header } from "./header.js";
+import { handleKeysAndLinks } from "./input.js";
 import { isLinkSilent, Links, offerClusters } from "./links.js";
 import { NetworkMap } from "./latency.js";
 import { Members } from "./members.js";
-import { withParameters } from "./range.js";
 import { Refusals } from "./refusals.js";
 import { Services } from "./services.js";
 import { INSTANCES_MAX, Store } from "./store.js";
@@ -108,39 +108,7 @@ function route(byReader) {
 }
 
 addEventListener("hashchange", () => route(true));
-
-// Links within a view keep its parameters. The summary and the tabs are outside, so no old search hides what they lead to.
-main.addEventListener("click", (event) => {
-  const hash = event.target.closest("a")?.getAttribute("href");
-  if (!hash || event.defaultPrevented || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
-  event.preventDefault();
-  location.hash = withParameters(hash);
-});
-
-/** `/` moves to the search field. Esc leaves it, or closes the details. */
-addEventListener("keydown", (event) => {
-  if (event.ctrlKey || event.metaKey || event.altKey || access.isOpen) return;
-  const typing = event.target.closest?.("input, select, textarea");
-  if (event.key === "/" && !typing) {
-    event.preventDefault();
-    if (!main.querySelector("input[type=search]")) {
-      location.hash = "#/services";
-      route(false);
-    }
-    main.querySelector("input[type=search]").focus();
-  } else if (event.key === "Escape" && event.target.type === "search") {
-    event.preventDefault();
-    event.target.value = "";
-    event.target.dispatchEvent(new Event("input"));
-    event.target.blur();
-  } else if (event.key === "Escape" && !typing) {
-    (main.querySelector("a.close") ?? main.querySelector("[data-open] a.back"))?.click();
-  }
-});
-document.getElementById("skip").addEventListener("click", (event) => {
-  event.preventDefault();
-  main.focus();
-});
+handleKeysAndLinks(main, () => access.isOpen, () => route(false));
 store.listen((topics) => {
   header.update(topics);
   views[shown]?.update(topics);

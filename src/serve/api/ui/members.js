@@ -8,7 +8,7 @@ import { badge } from "./header.js";
 import { address, checkItem, columns, nodeChecks, pairs } from "./instances.js";
 import { parameter, selectFromUrl, setParameters } from "./range.js";
 import { countsText, tally } from "./routing.js";
-import { hasProblem, severity } from "./store.js";
+import { hasProblem, severity } from "./severity.js";
 import { Table } from "./table.js";
 import { Timeline } from "./timeline.js";
 

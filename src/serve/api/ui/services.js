@@ -10,7 +10,7 @@ import { cardSignature, columns, instanceCard, tags } from "./instances.js";
 import { silentProxyItem } from "./proxies.js";
 import { parameter, selectFromUrl, setParameters } from "./range.js";
 import { countsText, groupText, ratioText } from "./routing.js";
-import { hasProblem, severity } from "./store.js";
+import { hasProblem, severity } from "./severity.js";
 import { Table } from "./table.js";
 import { Timeline } from "./timeline.js";
 

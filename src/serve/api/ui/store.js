@@ -16,18 +16,6 @@ const LEFT_MAX = 3;
 /** The reason with which the manual drains a host that will not come back. */
 const SCALE_IN = /^scale-in([ :,]|$)/;
 
-const SEVERITY = { critical: 3, failed: 3, warning: 2, suspect: 2, maintenance: 1, passing: 0, alive: 0, left: -1 };
-
-/** The rank of a status. The worst one has the highest rank. */
-export function severity(status) {
-  return SEVERITY[status] ?? 0;
-}
-
-/** Whether an instance needs attention. Its status stands in until the agent's verdict arrives. */
-export function hasProblem({ routing, status }) {
-  return routing?.problem ?? severity(status) >= severity("warning");
-}
-
 export class Store {
   members = new Map();
   nodeChecks = new Map();
