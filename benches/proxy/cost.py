@@ -178,7 +178,7 @@ def compare_memory(sandbox: Sandbox, agent: Agent, names: Contestant) -> None:
         agent.cli("register", service, str(REDIS_PORT))
     addresses = [reserve(sandbox, service) for service in services]
     one = start(sandbox, names)
-    assert all(responds(REDIS_PORT, address) for address in addresses), "expected every name to reach Redis"
+    one.wait_until("every name reaches Redis", lambda: all(responds(REDIS_PORT, address) for address in addresses))
     together = memory_bytes(one, "Pss") / MEGABYTE
     one.stop(signal.SIGKILL)
     many = [
