@@ -41,7 +41,7 @@ jobs:
         with:
           path: target/releases/*/shoal
           key: releases-${{ hashFiles('.ci/release') }}-${{ inputs.command }}
-      - run: git config --global --add safe.directory '*' && rustup component add clippy rustfmt
+      - run: git config --global --add safe.directory '*' && rustup component add clippy llvm-tools rustfmt
       - run: rustup target add aarch64-unknown-linux-gnu aarch64-apple-darwin
       - run: ${{ inputs.command }}
       - if: inputs.upload
