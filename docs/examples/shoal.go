@@ -426,8 +426,9 @@ var lostStream = regexp.MustCompile(`^(\S*http2\.?(Stream|GoAway|Connection)Erro
 // isBroken reports whether err is from the transport. With HTTP, a bare EOF means only that the body was empty.
 func isBroken(err error, usesHTTP bool) bool {
 	for cause := err; cause != nil; cause = errors.Unwrap(cause) {
-		if lostStream.MatchString(fmt.Sprintf("%T %[1]v", cause)) {
-			return true
+		if text := fmt.Sprintf("%T %[1]v", cause); lostStream.MatchString(text) {
+			// MySQL also closes the connection for a packet that is too large, which is the request's fault.
+			return !strings.HasPrefix(text, "*mysql.MySQLError Error 1153 ")
 		}
 	}
 	var database interface{ SQLState() string }

@@ -15,6 +15,7 @@ interface ErrorFields {
   name?: unknown;
   code?: unknown;
   sqlState?: unknown;
+  errno?: unknown;
   message?: unknown;
   details?: unknown;
   syscall?: unknown;
@@ -24,6 +25,8 @@ interface ErrorFields {
 }
 
 const CAUSES_MAX = 10;
+/** The server closes the connection, but the request is at fault. */
+const MYSQL_PACKET_TOO_LARGE = 1153;
 /** Families of error codes, and then the names and messages of errors that have no code. */
 const BROKEN_CONNECTIONS = [
   /^(ECONN[A-Z]+|EPIPE|ETIMEDOUT|E(HOST|NET)(UNREACH|DOWN)|ENOTFOUND|EAI_AGAIN|ERR_STREAM_PREMATURE_CLOSE)$/,
@@ -49,13 +52,13 @@ function causesOf(error: unknown): ErrorFields[] {
   return causes;
 }
 
-function isBrokenConnection({ name, code, sqlState, message, details }: ErrorFields): boolean {
+function isBrokenConnection({ name, code, sqlState, errno, message, details }: ErrorFields): boolean {
   // Other libraries have numeric codes too.
   if (typeof code === "number" && (typeof details === "string" || name === "ConnectError")) {
     return code === GRPC_UNAVAILABLE || GRPC_TRANSPORT_DETAILS.test(String(details));
   }
   // mariadb. The other states of its class 08 mean a wrong configuration, such as an untrusted certificate.
-  if (sqlState === "08S01") return true;
+  if (sqlState === "08S01") return errno !== MYSQL_PACKET_TOO_LARGE;
   return [code, name, message].some((text) => typeof text === "string" && BROKEN_CONNECTIONS.some((known) => known.test(text)));
 }
 

@@ -52,8 +52,8 @@ export class Registration implements AsyncDisposable {
       close: () => this.close(),
       releaseNow: (isExiting) => {
         if (this.#goodbye.send()) this.#hasWrittenRelease = true;
-        if (!isExiting || this.#hasWrittenRelease) return;
-        if (!this.#goodbye.sendFromChild()) this.#noteFailedRelease("there is no connection to the agent");
+        this.#hasWrittenRelease ||= this.#goodbye.sendFromChild();
+        if (isExiting && !this.#hasWrittenRelease) this.#noteFailedRelease("there is no connection to the agent");
       },
     };
     this.close = this.close.bind(this);

@@ -10,7 +10,6 @@ threads, and waits for them until a deadline.
 
 from __future__ import annotations
 
-import ctypes
 import os
 import signal
 import threading
@@ -61,7 +60,7 @@ def add_withdrawal(withdraw: Withdrawal) -> None:
     """Call this function on SIGTERM. Only the main thread can install the handler, which then serves all threads."""
     _withdrawals.add(withdraw)
     current = signal.getsignal(signal.SIGTERM)
-    with suppress(ValueError):  # This is not the main thread.
+    with suppress(ValueError, ImportError):  # This is not the main thread, or this Python has no ctypes.
         if current is signal.SIG_DFL and not _is_handled_natively():
             signal.signal(signal.SIGTERM, _SigtermHandler(None))
         elif callable(current) and not isinstance(current, _SigtermHandler):
@@ -70,6 +69,8 @@ def add_withdrawal(withdraw: Withdrawal) -> None:
 
 def _swap_handler(handler: _SigtermHandler) -> None:
     """Replace a Python handler, and keep the kernel's settings. `signal.signal` alone undoes `siginterrupt`."""
+    import ctypes  # noqa: PLC0415
+
     sigaction, settings = ctypes.CDLL(None).sigaction, ctypes.create_string_buffer(_SIGACTION_BYTES_MAX)
     sigaction(signal.SIGTERM, None, settings)
     signal.signal(signal.SIGTERM, handler)
