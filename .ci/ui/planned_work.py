@@ -59,7 +59,7 @@ class PlannedWork(OnCall):
 
     def drained_host_that_shuts_down_and_boots_is_never_red(self) -> None:
         """Its agent gets SIGTERM, as from the packaged unit, and its server fails before and after."""
-        here = self._start("watcher")
+        here = self._start("onlooker")
         patched = self._start("patched", join=here.gossip)
         here.register("web")
         patched.register("web")

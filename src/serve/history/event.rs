@@ -172,16 +172,15 @@ impl HistoryEvent {
         let report = view.health_report(service);
         let health = report.as_ref().map(|report| report.health);
         let [previous, status] = [before, health].map(|it| it.map_or("", ServiceHealth::as_str).to_owned());
-        let reason = match &report {
-            Some(report) if planned::explains_health(report, view) => MAINTENANCE,
-            _ if view.size_of(service) == 0 => EMPTY,
-            Some(_) | None => "",
-        }
-        .to_owned();
         let explained =
             report.filter(|report| report.health != ServiceHealth::Healthy || report.single_writer);
         let detail = explained.map(|report| report.reason).unwrap_or_default();
-        Self { service: service.to_owned(), status, previous, reason, detail, ..Self::new(name, at_ms) }
+        let event = Self { service: service.to_owned(), status, previous, detail, ..Self::new(name, at_ms) };
+        if planned::explains_health(service, view) {
+            Self { reason: MAINTENANCE.to_owned(), ..event }
+        } else {
+            event.unplanned(view)
+        }
     }
 
     /// `node` is the node of the change, if it is still known. `cause` explains the health of an instance.

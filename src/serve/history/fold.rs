@@ -89,9 +89,10 @@ pub(crate) fn fold_events(events: Vec<HistoryEvent>) -> Vec<HistoryEntry> {
     let mut lines: BTreeMap<usize, HistoryEntry> = BTreeMap::new();
     let members = |run: &[usize]| -> Vec<&HistoryEvent> { run.iter().map(|at| &events[*at]).collect() };
     // Planned events fold apart from the others, so that neither kind hides the other.
+    let is_planned = planned_sides(&events);
     let flapping = runs(
         &events,
-        |_, it| Some((flap_of(it)?.0, it.is_planned(), &it.node, &it.service, &it.id, &it.check)),
+        |at, it| Some((flap_of(it)?.0, is_planned[at], &it.node, &it.service, &it.id, &it.check)),
         (FLAP_PAUSE_MS, u64::MAX),
     );
     let removals = removals(&events);
@@ -130,6 +131,27 @@ pub(crate) fn fold_events(events: Vec<HistoryEvent>) -> Vec<HistoryEntry> {
         if is_folded[at] { lines.remove(&at) } else { Some(event.into()) }
     };
     events.into_iter().enumerate().filter_map(line).collect()
+}
+
+/// Whether each event is planned. The recovery of a service has no reason, and belongs to the trouble that it ends.
+fn planned_sides(events: &[HistoryEvent]) -> Vec<bool> {
+    let mut last: BTreeMap<(FlapKind, &str), bool> = BTreeMap::new();
+    let mut sides = Vec::with_capacity(events.len());
+    for event in events {
+        let mut is_planned = event.is_planned();
+        if let Some((kind @ (FlapKind::Availability | FlapKind::ServiceHealth), is_bad)) = flap_of(event) {
+            let side = last.entry((kind, &event.service)).or_insert(is_planned);
+            if is_bad {
+                *side = is_planned;
+            }
+            // A service that comes back in bad health must not end a planned line.
+            if event.status == "healthy" {
+                is_planned = *side;
+            }
+        }
+        sides.push(is_planned);
+    }
+    sides
 }
 
 /// The node, the instance and the position of each event with which a subject ceased to exist.
@@ -183,7 +205,8 @@ fn flap_line(run: &[&HistoryEvent], was_removed: bool) -> Option<HistoryEntry> {
         _ => last_bad.detail.clone(),
     };
     let length = length_text(last.at_ms.abs_diff(first.at_ms));
-    let line = HistoryEntry::from(HistoryEvent { at_ms: first.at_ms, detail, ..(*last).clone() });
+    let reason = if last_bad.is_during_maintenance() { &last_bad.reason } else { &last.reason }.clone();
+    let line = HistoryEntry::from(HistoryEvent { at_ms: first.at_ms, detail, reason, ..(*last).clone() });
     let total = if was_removed { String::new() } else { format!(", for {} in all", length_text(bad_ms)) };
     let text = format!("{what} {falls} times in {length}{total}, and then {end}");
     Some(HistoryEntry { text, ..summary_of(run, line) })

@@ -6,8 +6,10 @@
 //! never the timing of events.
 
 use super::event::HistoryEvent;
-use crate::model::{Health, HealthReport, ServiceHealth};
-use crate::view::{ChangeKind, Check, EventName, Instance, Node, View};
+use super::narrator::ViewPair;
+use crate::model::{Health, MemberStatus, ServiceHealth};
+use crate::view::{ChangeKind, Check, EventName, Folded, Instance, Node, RoutedInstance, View};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The reason of an event that would be a problem if nobody had announced it.
 pub(super) const MAINTENANCE: &str = "maintenance";
@@ -52,19 +54,76 @@ pub(super) fn explains_change(name: EventName, kind: &ChangeKind, node: &Node, h
 }
 
 /// Whether maintenance explains the health of a service: its outage is planned, or all its primaries are drained.
-pub(super) fn explains_health(report: &HealthReport, view: &View) -> bool {
-    if report.health != ServiceHealth::Standby {
-        return report.drained;
+pub(super) fn explains_health(service: &str, view: &View) -> bool {
+    if view.health(service).is_none_or(|(health, _)| health != ServiceHealth::Standby) {
+        return view.downtime(service).is_some_and(|downtime| downtime.is_in_maintenance());
     }
-    let instances = view.routing(&report.service);
+    let instances = view.routing(service);
     let lowest = instances.iter().map(|routed| routed.instance.record.priority()).min();
     let mut primaries = instances.iter().filter(|routed| Some(routed.instance.record.priority()) == lowest);
-    primaries.all(|routed| routed.health == Health::Maintenance)
+    !is_bereft(service, view) && primaries.all(|routed| routed.health == Health::Maintenance)
 }
 
-/// Whether a service has a planned outage in `view`.
-pub(super) fn has_planned_outage(service: &str, view: &View) -> bool {
-    view.downtime(service).is_some_and(|downtime| downtime.is_in_maintenance())
+/// Whether a service has lost its last instance or its last primary.
+fn is_bereft(service: &str, view: &View) -> bool {
+    let losses = view.losses().get(&service.to_ascii_lowercase());
+    losses.is_some_and(|losses| losses.vanished.is_some() || losses.primary.is_some())
+}
+
+/// Finds the outages and failovers that outlast their maintenance. An instance that is gone has no drain of its own any more, so
+/// this keeps the drained hosts on which each service has lost its last instances or primaries.
+#[derive(Debug, Default)]
+pub(super) struct PlannedLosses(BTreeMap<Folded, BTreeSet<String>>);
+
+impl PlannedLosses {
+    /// Returns the services to examine again, if the event ends the drain of a host.
+    pub(super) fn note(&mut self, event: &HistoryEvent) -> Vec<Folded> {
+        if event.name != EventName::MaintenanceOff || !event.id.is_empty() || !event.status.is_empty() {
+            return Vec::new();
+        }
+        let affected =
+            self.0.iter_mut().filter_map(|(name, hosts)| hosts.remove(&event.node).then_some(name));
+        affected.cloned().collect()
+    }
+
+    /// Whether maintenance explained the health of a service before, and no longer does. `gone` are the instances that it has lost.
+    pub(super) fn has_expired<'a>(
+        &mut self,
+        service: &Folded,
+        gone: impl Iterator<Item = &'a RoutedInstance>,
+        ViewPair { before, after }: ViewPair<'_>,
+    ) -> bool {
+        let known = self.0.remove(service);
+        if known.is_none() && !explains_health(service, before) {
+            return false;
+        }
+        if !is_bereft(service, after) {
+            return !explains_health(service, after);
+        }
+        let is_back_in_service = |name: &str| {
+            after.member(name).is_some_and(|known| known.member.status == MemberStatus::Alive)
+                && after.node(name).is_some_and(|node| drain_of(node).is_none())
+        };
+        let hosts = match known {
+            Some(hosts) => hosts,
+            None if is_bereft(service, before) => return false,
+            None => gone
+                .filter(|routed| drain_of(&routed.node).is_some())
+                .map(|routed| routed.node.record.name.to_string())
+                .filter(|name| !is_back_in_service(name))
+                .collect(),
+        };
+        let has_expired = hosts.is_empty();
+        if !has_expired {
+            self.0.insert(Folded::clone(service), hosts);
+        }
+        has_expired
+    }
+
+    /// Forgets the losses that have ended without a change of the catalog.
+    pub(super) fn trim(&mut self, view: &View) {
+        self.0.retain(|service, _| is_bereft(service, view));
+    }
 }
 
 impl HistoryEvent {
@@ -72,6 +131,12 @@ impl HistoryEvent {
     pub(super) fn is_during_maintenance(&self) -> bool {
         self.reason == MAINTENANCE
             && !matches!(self.name, EventName::InstanceExcluded | EventName::InstanceIncluded)
+    }
+
+    /// The same event of a service, as a problem.
+    pub(super) fn unplanned(self, view: &View) -> Self {
+        let reason = if view.size_of(&self.service) == 0 { EMPTY } else { "" };
+        Self { reason: reason.to_owned(), ..self }
     }
 
     /// Whether maintenance explains the event, or a service's last instance was deregistered on purpose.

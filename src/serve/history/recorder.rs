@@ -9,7 +9,7 @@ mod writer;
 use super::event::HistoryEvent;
 use super::inbox::{FeedBatch, FeedItem, HistoryInbox};
 use super::narrator::{BatchContext, Narrator, ViewPair};
-use super::planned::has_planned_outage;
+use super::planned::PlannedLosses;
 use super::resume::PreviousRun;
 use super::state::InstanceState;
 use super::store::SegmentStore;
@@ -122,6 +122,7 @@ pub(super) struct HistoryRecorder {
     writer: SegmentWriter,
     narrator: Narrator,
     routing: RoutingTracker,
+    planned: PlannedLosses,
     /// The view after the last batch.
     view: Arc<View>,
     /// The view after the last pass.
@@ -145,6 +146,7 @@ impl HistoryRecorder {
             writer,
             narrator: Narrator::default(),
             routing: RoutingTracker::default(),
+            planned: PlannedLosses::default(),
             view,
             passed,
             changed_at,
@@ -182,6 +184,8 @@ impl HistoryRecorder {
                         let is_late = event.is_late || event.at_ms <= self.started_ms;
                         let event = HistoryEvent { at_ms: self.now_ms, is_late, ..event };
                         self.previous.iter_mut().for_each(|previous| previous.note_told(&event));
+                        self.changed_at
+                            .extend(self.planned.note(&event).into_iter().map(|it| (it, event.at_ms)));
                         self.writer.event(&event);
                     }
                 }
@@ -275,27 +279,26 @@ impl HistoryRecorder {
                 [&earlier, &view].map(|view| view.health(&service).map(|(health, _)| health));
             let known = earlier.service(&service).or(view.service(&service));
             let name = known.map_or(&*service, |known| known.name.as_str());
-            // The outage has outlasted its maintenance, so it becomes a problem although the health stays the same.
-            if old_health == health
-                && has_planned_outage(&service, &earlier)
-                && !has_planned_outage(&service, &view)
-            {
-                events.push(HistoryEvent::of_service(
-                    EventName::ServiceHealth,
-                    name,
-                    old_health,
-                    &view,
-                    at_ms,
-                ));
-            }
+            let mut of_health = None;
             if old_health != health || earlier.has_single_writer(&service) != view.has_single_writer(&service)
             {
                 self.writer.health(&service, at_ms);
-                events.extend(HistoryEvent::of_health(name, old_health, &view, at_ms));
+                of_health = HistoryEvent::of_health(name, old_health, &view, at_ms);
             }
+            let gone = pair_instances(&before, &after).filter_map(|(old, new)| old.filter(|_| new.is_none()));
+            if self.planned.has_expired(&service, gone, ViewPair { before: &earlier, after: &view }) {
+                // It becomes a problem even if the health stays the same.
+                if old_health == health {
+                    of_health =
+                        Some(HistoryEvent::of_service(EventName::ServiceHealth, name, health, &view, at_ms));
+                }
+                of_health = of_health.map(|event| event.unplanned(&view));
+            }
+            events.extend(of_health);
             // An agent that is catching up knows only some of the instances.
             events.iter().filter(|_| self.previous.is_none()).for_each(|event| self.writer.event(event));
         }
+        self.planned.trim(&view);
     }
 
     /// Writes the new state of an instance. Returns an event if its routing has changed although it stayed usable.

@@ -1,7 +1,7 @@
 //! Planned work yields no problem event, however the host goes down. The same work on an undrained host does.
 
 use super::*;
-use crate::model::{Member, NODE_MAINTENANCE, PRIORITY_KEY, Silence};
+use crate::model::{Member, NODE_MAINTENANCE, PRIORITY_KEY, SERVICE_MAINTENANCE_PREFIX, Silence};
 use crate::serve::history::format::{RecordKind, records};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -137,6 +137,75 @@ fn outage_that_outlasts_its_maintenance_becomes_a_problem() {
     end_drain(&mut bench);
 
     assert_eq!(problems_since(&bench, since_ms), ["wiki became critical", "wiki is unavailable"]);
+}
+
+/// A leave withdraws the instances of n1, and they do not return with it.
+fn lose_instances(bench: &mut Bench) {
+    set_status(bench, MemberStatus::Left);
+    for id in INSTANCES {
+        bench.builder.remove_service(key("n1"), &InstanceId::new(id).expect("valid"));
+    }
+    set_status(bench, MemberStatus::Alive);
+}
+
+#[test]
+fn losses_on_a_drained_host_become_problems_when_its_drain_ends() {
+    let mut bench = shop(false);
+    let since_ms = bench.now_ms;
+    drain(&mut bench);
+    bench.record();
+    lose_instances(&mut bench);
+    assert_eq!(problems_since(&bench, since_ms), [""; 0]);
+
+    end_drain(&mut bench);
+
+    assert_eq!(problems_since(&bench, since_ms), ["db is on a standby", "wiki has vanished"]);
+}
+
+#[test]
+fn failover_that_outlasts_its_maintenance_becomes_a_problem() {
+    let mut bench = shop(false);
+    let since_ms = bench.now_ms;
+    drain(&mut bench);
+    bench.record();
+    bench.set_check("n1", "db", CheckStatus::Critical, "");
+    bench.record();
+    end_drain(&mut bench);
+
+    assert_eq!(problems_since(&bench, since_ms), ["db became critical", "db is on a standby"]);
+}
+
+#[test]
+fn drained_standby_does_not_explain_the_loss_of_a_primary() {
+    let mut bench = shop(false);
+    let mut last = service_record("db-2", "db", &[], 81);
+    last.meta.insert(PRIORITY_KEY.to_owned(), "2".to_owned());
+    bench.builder.put_service(key("n2"), PackedService::new(&last));
+    let drain = CheckId::new(format!("{SERVICE_MAINTENANCE_PREFIX}db")).expect("valid");
+    let check = CheckRecord::new(drain, Some(InstanceId::new("db").expect("valid")), CheckStatus::Critical);
+    bench.builder.put_check(key("n2"), PackedCheck::new(&check));
+    bench.record();
+    let since_ms = bench.now_ms;
+
+    set_status(&mut bench, MemberStatus::Left);
+
+    assert!(problems_since(&bench, since_ms).contains(&"db is on a standby".to_owned()));
+}
+
+#[test]
+fn recovery_folds_with_the_outage_that_it_ends() {
+    let mut bench = shop(false);
+    for _ in 0..3 {
+        set_checks(&mut bench, CheckStatus::Critical);
+        set_checks(&mut bench, CheckStatus::Passing);
+    }
+    drain(&mut bench);
+    bench.record();
+    end_drain(&mut bench);
+
+    let lines = fold_events(bench.events(Some("wiki")));
+    let last = lines.iter().rfind(|line| line.event.starts_with("service-")).unwrap();
+    assert_eq!((last.text.as_str(), last.count), ("is healthy", 1));
 }
 
 #[test]
