@@ -99,7 +99,12 @@ impl VerdictCounts {
 
     /// Whether this host gets no primary only because all that work are on other hosts' loopback, as with a sidecar.
     fn is_for_other_hosts(&self, has_single_writer: bool, losses: Option<&ServiceLosses>) -> bool {
-        let PriorityCount { usable, elsewhere, troubled, .. } = self.primaries(losses);
+        let PriorityCount { usable, mut elsewhere, mut troubled, .. } = self.primaries(losses);
+        // Where nothing is usable, any standby would have served this host.
+        if !has_single_writer && self.with(Usability::Usable) == 0 {
+            elsewhere = self.of(InstanceCause::Loopback);
+            troubled = self.zero.troubled + self.above_zero.iter().map(|level| level.troubled).sum::<u32>();
+        }
         let has_crashes = losses.is_some_and(|losses| losses.crashes.are_pressing());
         usable == 0 && elsewhere > 0 && !has_crashes && (has_single_writer || troubled == 0)
     }

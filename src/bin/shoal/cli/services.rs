@@ -144,13 +144,7 @@ impl<'a> From<&'a ServiceOverview> for ServiceRow<'a> {
 async fn summary(client: &Client, query: &Query, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let filtered = *query != Query::default();
     let mut instances = routing_rows(client, None, query).await?;
-    if query.passing {
-        // Unlike a caller's lookup, this also lists the instances that only rank lower, such as waiting standbys.
-        let only_ranks_lower = |cause: InstanceCause| {
-            cause.usability() != Usability::Excluded && cause != InstanceCause::Warning
-        };
-        instances.retain(|row| row.routing.left_out.is_none_or(only_ranks_lower));
-    }
+    instances.retain(|row| !query.passing || is_passing(row));
     let services = ServiceOverview::group(instances, HealthTable::fetch(client, None).await?, !filtered);
     let rows: Vec<ServiceRow<'_>> = services.iter().map(ServiceRow::from).collect();
     // Counts of statuses would contradict the health: a drained instance counts as critical, and a silent one as passing.
@@ -259,16 +253,17 @@ async fn instances(
     query: &Query,
     output: &mut Output<'_>,
 ) -> Result<Exit, CliFailure> {
-    let found = listed(client, name, query).await?;
+    let mut found = client.health(name, &Query { passing: false, ..query.clone() }).await?;
+    let routing = routing_by_place(client, name, query).await?;
+    let routed =
+        |instance: &Instance| routing.get(&(instance.node.name.clone(), instance.service.id.clone()));
+    found.retain(|instance| !query.passing || routed(instance).is_some_and(is_passing));
     if found.is_empty() {
         if output.is_json() {
             output.json(&found.iter().map(InstanceRow::from).collect::<Vec<_>>())?;
         }
         return Err(explain_no_match(client, name, query).await?);
     }
-    let routing = routing_by_place(client, name, query).await?;
-    let routed =
-        |instance: &Instance| routing.get(&(instance.node.name.clone(), instance.service.id.clone()));
     if output.is_json() {
         let row =
             |instance| InstanceRow { routing: routed(instance).map(|row| &row.routing), ..instance.into() };
@@ -294,12 +289,14 @@ async fn instances(
     Ok(Exit::Done)
 }
 
-/// The instances that match. Unlike a caller's lookup, `passing` also lists waiting standbys.
-async fn listed(client: &Client, name: &str, query: &Query) -> Result<Vec<Instance>, CliFailure> {
-    if !query.passing {
-        return Ok(client.health(name, query).await?);
-    }
-    Ok(client.ranked(name, query, None).await?.into_iter().map(|ranked| ranked.instance).collect())
+/// Whether `--passing` lists an instance. Unlike a caller's lookup, it also lists those that only rank lower, such as waiting
+/// standbys, and those that serve their own host on loopback.
+fn is_passing(row: &RoutingRow) -> bool {
+    row.routing.left_out.is_none_or(|cause| match cause {
+        InstanceCause::Loopback => row.status == Health::Passing,
+        InstanceCause::Warning => false,
+        cause => cause.usability() != Usability::Excluded,
+    })
 }
 
 /// Explains why `query` matches no instance of `name`.

@@ -35,6 +35,8 @@ fn service_is_for_other_hosts_only_if_nothing_but_loopback_keeps_its_primaries_a
         ([("n2", LOCAL, Passing, None), ("n3", "", Critical, None)], Unavailable, false),
         ([("n2", LOCAL, Passing, None), ("n1", LOCAL, Critical, None)], Unavailable, false),
         ([("n2", LOCAL, Critical, None), ("n3", "", Passing, standby)], Standby, false),
+        ([("n2", LOCAL, Passing, None), ("n3", "", Critical, standby)], Unavailable, false),
+        ([("n2", LOCAL, Passing, standby), ("n3", LOCAL, Passing, standby)], Unavailable, true),
     ] {
         let mut world = World::with_nodes(&["n1", "n2", "n3"]);
         for (node, address, status, option) in instances {
