@@ -18,6 +18,9 @@ NOTICED_WITHIN_S = 30
 LONGER_THAN_SILENCE_S = 23
 BOTH = sorted(LISTEN.values())
 
+# Under `nohup`, the proxies would inherit an ignored SIGHUP.
+signal.signal(signal.SIGHUP, signal.SIG_DFL)
+
 
 @pytest.fixture(scope="module")
 def outcomes(module_sandbox, request):
@@ -90,8 +93,8 @@ def stopped_restarted_and_reloaded_proxies_are_no_problem(cluster):
     cluster.service("web", cluster.b)
     entrances = {node: start_proxies(node).values() for node in cluster.nodes}
 
-    for entrance in entrances[stopped]:
-        assert entrance.process.stop() == 0
+    for entrance, how in zip(entrances[stopped], [signal.SIGTERM, signal.SIGHUP], strict=True):
+        assert entrance.process.stop(how) == 0
     for entrance in entrances[restarted]:
         for how in signal.SIGTERM, signal.SIGKILL:
             entrance.proxy.process.stop(how)

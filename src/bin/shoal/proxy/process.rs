@@ -10,6 +10,8 @@ use super::services::{CHECK_EVERY, ProxyServices};
 use super::store::{SocketSource, SocketStore};
 use crate::console::signals::signals_of;
 use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+use shoal::host::os::ignored_signals;
 use shoal_types::api::ProxyPhase;
 use std::io;
 use std::os::fd::AsFd as _;
@@ -23,13 +25,22 @@ use tokio::time::{MissedTickBehavior, interval};
 /// How long open connections may go on after SIGTERM.
 pub(super) const STOP_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Turns SIGTERM and SIGINT into the time that open connections still get.
+/// Turns the signals that stop a proxy into the time that open connections still get.
 pub(super) struct StopSignals {
     signals: mpsc::UnboundedReceiver<Signal>,
     wait: Duration,
 }
 
 impl StopSignals {
+    fn install() -> io::Result<Self> {
+        let mut numbers = vec![Signal::SIGINT, Signal::SIGTERM];
+        // Closing its terminal stops a proxy in good order, unless it runs under `nohup`.
+        if !ignored_signals(Pid::this()).contains(&(Signal::SIGHUP as i32)) {
+            numbers.push(Signal::SIGHUP);
+        }
+        Ok(Self { signals: signals_of(&numbers)?, wait: STOP_WAIT_MAX })
+    }
+
     pub(super) async fn next(&mut self) -> Duration {
         // An operator at a terminal does not want to wait, nor does one who repeats the signal.
         let is_term = self.signals.recv().await == Some(Signal::SIGTERM);
@@ -103,8 +114,7 @@ impl ProxyProcess {
         work: impl Future<Output = io::Result<()>>,
         on_start: impl FnOnce(),
     ) -> io::Result<()> {
-        let stops =
-            StopSignals { signals: signals_of(&[Signal::SIGINT, Signal::SIGTERM])?, wait: STOP_WAIT_MAX };
+        let stops = StopSignals::install()?;
         let work = async {
             work.await?;
             services.finish_errands().await;

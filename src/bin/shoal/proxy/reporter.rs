@@ -1,7 +1,7 @@
 //! Tells the agent that this process lives, and what its forwarders have counted.
 //!
 //! It runs on the main thread, and only asks the forwarders for copies, so a slow agent delays no byte. A report has only the services
-//! that have changed. An agent of 0.8.0 rejects reports, and the proxy works on without them.
+//! that have changed. An agent that knows no reports gets none until it restarts, because its doctor would warn of repeated ones.
 
 use super::services::ProxyServices;
 use super::tally::ServiceTally;
@@ -17,8 +17,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// The time between the reports of an idle proxy, less a margin for the checks' delay.
 const HEARTBEAT_FROM: Duration = Duration::from_secs(7);
 const RESPONSE_WITHIN: Duration = Duration::from_secs(4);
-/// A stop waits no longer for the agent.
-const LAST_REPORT_WITHIN: Duration = Duration::from_millis(500);
+/// A stop waits no longer for the agent. Without that report, the stop looks like a crash.
+const LAST_REPORT_WITHIN: Duration = Duration::from_secs(3);
 /// With more instances, a report could exceed the limit of a request's body. The other services follow in the next one.
 const ROWS_MAX: usize = 1_000;
 const USER_NAMES_MAX: usize = 1_024;
@@ -87,11 +87,13 @@ pub(super) struct ProxyReporter<'a> {
     /// What the last report that the agent took has said, apart from its services.
     accepted: Option<(Instant, serde_json::Value)>,
     user_names: BTreeMap<u32, String>,
+    /// The generation of an agent that knows no reports.
+    rejected_by: Option<u64>,
 }
 
 impl<'a> ProxyReporter<'a> {
     pub(super) const fn new(services: &'a ProxyServices, identity: ProxyIdentity, run: u64) -> Self {
-        Self { services, identity, run, accepted: None, user_names: BTreeMap::new() }
+        Self { services, identity, run, accepted: None, user_names: BTreeMap::new(), rejected_by: None }
     }
 
     pub(super) async fn report_regularly(&mut self) -> std::convert::Infallible {
@@ -108,6 +110,12 @@ impl<'a> ProxyReporter<'a> {
 
     /// Cancelling this loses nothing, because a service counts as sent only once the agent has responded.
     async fn report(&mut self, phase: ProxyPhase) {
+        if self.rejected_by.is_some()
+            && self.generation().await.is_none_or(|now| Some(now) == self.rejected_by)
+        {
+            return;
+        }
+        self.rejected_by = None;
         self.services.collect_tallies().await;
         self.find_users().await;
         loop {
@@ -140,9 +148,17 @@ impl<'a> ProxyReporter<'a> {
                     self.accepted = None;
                     self.services.tallies.borrow_mut().sent.clear();
                 }
+                Err(Error::Api { status: 404, .. }) => {
+                    self.rejected_by = self.generation().await;
+                    return;
+                }
                 Err(_) => return,
             }
         }
+    }
+
+    async fn generation(&self) -> Option<u64> {
+        self.identity.client.status().await.ok()?.generation
     }
 
     /// Users may come from a directory server, so one that does not respond gets a number, and is not asked again.
