@@ -61,13 +61,18 @@ pub(super) fn explains_health(service: &str, view: &View) -> bool {
     let instances = view.routing(service);
     let lowest = instances.iter().map(|routed| routed.instance.record.priority()).min();
     let mut primaries = instances.iter().filter(|routed| Some(routed.instance.record.priority()) == lowest);
-    !is_bereft(service, view) && primaries.all(|routed| routed.health == Health::Maintenance)
+    let losses = view.losses().get(&service.to_ascii_lowercase());
+    losses.is_none_or(|losses| losses.primary.is_none())
+        && primaries.all(|routed| routed.health == Health::Maintenance)
 }
 
-/// Whether a service has lost its last instance or its last primary.
+/// Whether a service has vanished, or is on a standby that no drain of a registered instance explains.
 fn is_bereft(service: &str, view: &View) -> bool {
-    let losses = view.losses().get(&service.to_ascii_lowercase());
-    losses.is_some_and(|losses| losses.vanished.is_some() || losses.primary.is_some())
+    match view.health(service) {
+        Some((ServiceHealth::Vanished, _)) => true,
+        Some((ServiceHealth::Standby, _)) => !explains_health(service, view),
+        Some(_) | None => false,
+    }
 }
 
 /// Finds the outages and failovers that outlast their maintenance. An instance that is gone has no drain of its own any more, so

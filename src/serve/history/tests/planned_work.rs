@@ -163,6 +163,21 @@ fn losses_on_a_drained_host_become_problems_when_its_drain_ends() {
 }
 
 #[test]
+fn primary_that_deregisters_on_a_drained_host_is_a_problem_only_after_the_drain() {
+    let mut bench = shop(false);
+    let since_ms = bench.now_ms;
+    drain(&mut bench);
+    bench.record();
+    bench.builder.remove_service(key("n1"), &InstanceId::new("db").expect("valid"));
+    bench.record();
+    assert_eq!(problems_since(&bench, since_ms), [""; 0]);
+
+    end_drain(&mut bench);
+
+    assert_eq!(problems_since(&bench, since_ms), ["db is on a standby"]);
+}
+
+#[test]
 fn failover_that_outlasts_its_maintenance_becomes_a_problem() {
     let mut bench = shop(false);
     let since_ms = bench.now_ms;
