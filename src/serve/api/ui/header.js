@@ -176,6 +176,8 @@ export class Header {
     const { owedSince, currentAt, readings } = this.#store;
     const owed = owedSince === null ? 0 : performance.now() - owedSince;
     const { alive, suspect, failed } = memberCounts(this.#store);
+    // The stream tells of a member's return before the next status does, whose age is then outdated.
+    const hasHeard = cluster() === null && alive > status?.members?.alive;
     let told = null;
     if (link.state === "live" && status && owed > SLOW_MS) {
       told = ["bad", "slow", `${status.node} has not answered for ${duration(owed / 1000)}.`];
@@ -188,7 +190,7 @@ export class Header {
       told = ["bad", "refused", `The agent rejected the request: ${link.error?.message ?? "no reason given"}${link.error?.status === 403 ? ". Reload the page to try again." : ""}`];
     } else if (link.state === "live" && this.#store.isStatusStale) {
       told = ["warn", "reconnected", "Reconnected. Waiting for the status of the agent."];
-    } else if (link.state === "live" && status && !this.#isAlone() && age !== null && age > deaf) {
+    } else if (link.state === "live" && status && !this.#isAlone() && !hasHeard && age !== null && age > deaf) {
       // An agent that was frozen reports the same silence once, before it has read its socket.
       const advice = readings.at(-2)?.age > deaf ? " Check the network of this host." : "";
       told = ["warn", "deaf", `${status.node} has received nothing from other agents for ${duration(age)}, so this page may be out of date.${advice}`];
