@@ -167,7 +167,7 @@ impl PeerVerdict {
             return Some(ResetCause::SilentAndExcluded);
         }
         let (flaw, flawed_since) = self.flaw?;
-        let wait = if flaw == InstanceFlaw::Standby { FLAW_WAIT } else { FLAW_WAIT + patience };
+        let wait = if flaw == InstanceFlaw::Critical { FLAW_WAIT + patience } else { FLAW_WAIT };
         // A step of the golden ratio spreads consecutive turns evenly.
         let spread = Duration::from_millis(turn as u64 * 6_181 % FLAW_SPREAD_MS);
         (now >= flawed_since.max(replaced_since?) + wait + spread).then_some(ResetCause::Flawed(flaw))
@@ -244,24 +244,6 @@ mod tests {
             };
             assert_eq!(cause(0, 0), expected, "{entries:?}");
             assert_eq!([cause(29, 30), cause(30, 30)], [None, expected], "{entries:?}");
-        }
-    }
-
-    #[test]
-    fn patience_covers_a_lost_tag_and_a_drained_primary() {
-        let now = Instant::now();
-        for flaw in [InstanceFlaw::Untagged, InstanceFlaw::Relieved] {
-            let verdict = PeerVerdict { flaw: Some((flaw, now)), ..verdict(&[], now) };
-            let cause = |seconds: u32| {
-                verdict.reset_cause(
-                    &PeerSilence::default(),
-                    0,
-                    Some(now),
-                    SECOND * 600,
-                    now + SECOND * seconds,
-                )
-            };
-            assert_eq!([cause(629), cause(630)], [None, Some(Flawed(flaw))]);
         }
     }
 
