@@ -1,6 +1,6 @@
 //! Decides which events an operator's maintenance explains.
 //!
-//! Whoever drains a host or an instance declares that it may stop working. From then until the drain ends, its silence, its
+//! A drain declares that its host or instance may stop working. From then until the drain ends, its silence, its
 //! failing checks and the death of its processes are expected, however the host goes down and comes back. Such events stay in the
 //! history, with the reason [`MAINTENANCE`], so that no reader mistakes them for failures. Only the declared drain counts, and
 //! never the timing of events.

@@ -43,7 +43,7 @@ const BUILT_IN_CHECKS = new Map([
   ["_holder", "heartbeat check"],
 ]);
 
-/** Whether the ID is that of a check that Shoal adds itself. */
+/** Whether Shoal adds the check with this ID itself. */
 export function isBuiltInCheck(id) {
   return BUILT_IN_CHECKS.has(id.split(":")[0]);
 }
@@ -143,7 +143,7 @@ export function describe(change, isDrained) {
   if (isImplied || (name === "instance-health" && instance.status === "maintenance")) return null;
   const said = { text: withoutInternalName(change.text, check?.id), tone: eventTone(name, (check ?? instance ?? member)?.status) };
   if (name === "instance-deregistered" && change.reason === "crashed") Object.assign(said, { text: "crashed", tone: "bad" });
-  // The status of a check's change is that of its instance.
+  // A check's change carries the status of its instance.
   const isPlanned = isDrained || change.status === "maintenance";
   if (isPlanned && (["warn", "bad"].includes(said.tone) || name === "member-left")) {
     Object.assign(said, { text: SWITCH_OFF_TEXTS.get(name) ?? `${said.text} during maintenance`, tone: "quiet" });
