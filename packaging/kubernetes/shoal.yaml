@@ -96,7 +96,7 @@ spec:
       nodeSelector: { kubernetes.io/os: linux }
       containers:
         - name: agent
-          image: localhost/shoal:0.8.0-x86_64
+          image: localhost/shoal:0.9.0-x86_64
           args: [agent]
           env:
             - { name: SHOAL_NODE, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
@@ -134,7 +134,7 @@ spec:
             - { name: data, mountPath: /var/lib/shoal }
             - { name: socket, mountPath: /run/shoal }
         - name: pods
-          image: localhost/shoal:0.8.0-x86_64
+          image: localhost/shoal:0.9.0-x86_64
           args: [pods]
           env:
             - { name: NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
