@@ -155,7 +155,9 @@ export class AgentTransport {
       const timer = setTimeout(() => {
         const late = (): void => fail(new AgentTimeoutError(`the agent at ${address} did not respond in ${Math.round(timeout)} ms`));
         setImmediate(late);
-      }, timeout).unref();
+      }, timeout);
+      // A request that waits for a place in the pool has no socket yet, so only this timer keeps the process alive.
+      if (isBackground) timer.unref();
       signal?.addEventListener("abort", abort);
       sent.on("socket", (socket) => (isBackground ? socket.unref() : socket.ref()));
       sent.on("error", (error) => {

@@ -311,6 +311,23 @@ test("a hung agent delays no handler, and not the end for long", async (t) => {
   assert.match(program.output(), /^ready\nhandled\nshoal: cannot deregister web-80, so it turns critical instead: .* did not respond/);
 });
 
+test("a lookup keeps the process alive while heartbeats to a hung agent fill the pool", async (t) => {
+  const { host } = await startHost(t);
+  const after = `const { Client } = await import(${JSON.stringify(import.meta.resolve("shoal-directory"))});
+    for (let port = 1; port <= 40; port++) await register("many", port, { ttl: 6000 });
+    process.once("SIGUSR2", () => setTimeout(lookUp, 2500));
+    function lookUp() {
+      clearInterval(alive);
+      new Client({ timeout: 100 }).instances("web").catch((error) => console.log(error.name) ?? process.kill(process.pid, "SIGKILL"));
+    }`;
+  const program = await startProgram(t, host, { after });
+  await host.hang();
+
+  program.child.kill("SIGUSR2");
+
+  await eventually(() => assert.match(program.output(), /^AgentTimeoutError$/m));
+});
+
 test("a program that runs out of work exits, and its instance goes", async (t) => {
   const { host, client } = await startHost(t);
   const program = await startProgram(t, host, { after: "clearInterval(alive)" });
