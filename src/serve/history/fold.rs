@@ -88,11 +88,9 @@ pub(crate) fn fold_events(events: Vec<HistoryEvent>) -> Vec<HistoryEntry> {
     let mut is_folded = vec![false; events.len()];
     let mut lines: BTreeMap<usize, HistoryEntry> = BTreeMap::new();
     let members = |run: &[usize]| -> Vec<&HistoryEvent> { run.iter().map(|at| &events[*at]).collect() };
-    // Planned events fold apart from the others, so that neither kind hides the other.
-    let is_planned = planned_sides(&events);
     let flapping = runs(
         &events,
-        |at, it| Some((flap_of(it)?.0, is_planned[at], &it.node, &it.service, &it.id, &it.check)),
+        |_, it| Some((flap_of(it)?.0, &it.node, &it.service, &it.id, &it.check)),
         (FLAP_PAUSE_MS, u64::MAX),
     );
     let removals = removals(&events);
@@ -131,27 +129,6 @@ pub(crate) fn fold_events(events: Vec<HistoryEvent>) -> Vec<HistoryEntry> {
         if is_folded[at] { lines.remove(&at) } else { Some(event.into()) }
     };
     events.into_iter().enumerate().filter_map(line).collect()
-}
-
-/// Whether each event is planned. The recovery of a service has no reason, and belongs to the trouble that it ends.
-fn planned_sides(events: &[HistoryEvent]) -> Vec<bool> {
-    let mut last: BTreeMap<(FlapKind, &str), bool> = BTreeMap::new();
-    let mut sides = Vec::with_capacity(events.len());
-    for event in events {
-        let mut is_planned = event.is_planned();
-        if let Some((kind @ (FlapKind::Availability | FlapKind::ServiceHealth), is_bad)) = flap_of(event) {
-            let side = last.entry((kind, &event.service)).or_insert(is_planned);
-            if is_bad {
-                *side = is_planned;
-            }
-            // A service that comes back in bad health must not end a planned line.
-            if event.status == "healthy" {
-                is_planned = *side;
-            }
-        }
-        sides.push(is_planned);
-    }
-    sides
 }
 
 /// The node, the instance and the position of each event with which a subject ceased to exist.
@@ -205,7 +182,17 @@ fn flap_line(run: &[&HistoryEvent], was_removed: bool) -> Option<HistoryEntry> {
         _ => last_bad.detail.clone(),
     };
     let length = length_text(last.at_ms.abs_diff(first.at_ms));
-    let reason = if last_bad.is_during_maintenance() { &last_bad.reason } else { &last.reason }.clone();
+    // One problem among planned events makes the line a problem.
+    let is_problem = |it: &&HistoryEvent| {
+        !it.is_planned() && (is_bad(it) || (it.name == EventName::ServiceAvailable && it.status != "healthy"))
+    };
+    let reason = if last_bad.is_during_maintenance() && !run.iter().any(is_problem) {
+        last_bad.reason.clone()
+    } else if last.is_during_maintenance() {
+        String::new()
+    } else {
+        last.reason.clone()
+    };
     let line = HistoryEntry::from(HistoryEvent { at_ms: first.at_ms, detail, reason, ..(*last).clone() });
     let total = if was_removed { String::new() } else { format!(", for {} in all", length_text(bad_ms)) };
     let text = format!("{what} {falls} times in {length}{total}, and then {end}");

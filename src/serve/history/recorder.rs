@@ -285,8 +285,13 @@ impl HistoryRecorder {
                 self.writer.health(&service, at_ms);
                 of_health = HistoryEvent::of_health(name, old_health, &view, at_ms);
             }
-            let gone = pair_instances(&before, &after).filter_map(|(old, new)| old.filter(|_| new.is_none()));
-            if self.planned.has_expired(&service, gone, ViewPair { before: &earlier, after: &view }) {
+            let gone =
+                || pair_instances(&before, &after).filter_map(|(old, new)| old.filter(|_| new.is_none()));
+            // The drains of the remaining instances do not explain the end of one that was in use.
+            if view.size_of(&service) > 0 && gone().any(RoutedInstance::is_returned) {
+                of_health = of_health.map(|event| event.unplanned(&view));
+            }
+            if self.planned.has_expired(&service, gone(), ViewPair { before: &earlier, after: &view }) {
                 // It becomes a problem even if the health stays the same.
                 if old_health == health {
                     of_health =

@@ -208,19 +208,46 @@ fn drained_standby_does_not_explain_the_loss_of_a_primary() {
 }
 
 #[test]
-fn recovery_folds_with_the_outage_that_it_ends() {
+fn drain_of_one_instance_does_not_explain_the_end_of_the_other() {
     let mut bench = shop(false);
-    for _ in 0..3 {
-        set_checks(&mut bench, CheckStatus::Critical);
-        set_checks(&mut bench, CheckStatus::Passing);
-    }
+    bench.register("n2", "db-2", "db");
     drain(&mut bench);
     bench.record();
-    end_drain(&mut bench);
+    let since_ms = bench.now_ms;
 
-    let lines = fold_events(bench.events(Some("wiki")));
-    let last = lines.iter().rfind(|line| line.event.starts_with("service-")).unwrap();
-    assert_eq!((last.text.as_str(), last.count), ("is healthy", 1));
+    for id in ["db-2", "web"] {
+        bench.builder.remove_service(key("n2"), &InstanceId::new(id).expect("valid"));
+    }
+    bench.record();
+
+    assert_eq!(problems_since(&bench, since_ms), ["db is on a standby", "web is unavailable"]);
+}
+
+#[test]
+fn folded_history_ends_in_the_same_state_as_its_events() {
+    for seed in shoal_testkit::seeds(0..200) {
+        let (mut rng, mut bench) = (SmallRng::seed_from_u64(seed), shop(false));
+        for _ in 0..rng.random_range(5..40) {
+            match rng.random_range(0..6) {
+                0 => {
+                    drain(&mut bench);
+                    bench.record();
+                }
+                1 => end_drain(&mut bench),
+                2 | 3 => set_checks(&mut bench, CheckStatus::Critical),
+                _ => set_checks(&mut bench, CheckStatus::Passing),
+            }
+        }
+
+        for (service, prefix) in [("wiki", "service-"), ("wiki", "check-"), ("db", "service-")] {
+            let end = |lines: Vec<HistoryEntry>| {
+                lines.into_iter().rfind(|line| line.event.starts_with(prefix)).map(|line| line.status)
+            };
+            let events = bench.events(Some(service));
+            let expected = end(events.iter().cloned().map(HistoryEntry::from).collect());
+            assert_eq!(end(fold_events(events)), expected, "seed {seed}: {service}");
+        }
+    }
 }
 
 #[test]
@@ -251,7 +278,7 @@ fn folding_does_not_hide_failures_among_planned_events() {
     let lines = fold_events(bench.events(Some("wiki"))).into_iter();
     let flaps = lines.filter(|line| line.check.as_deref() == Some("service:wiki"));
     let flaps: Vec<(usize, Option<String>)> = flaps.map(|line| (line.count, line.reason)).collect();
-    assert_eq!(flaps, [(6, None), (6, Some("maintenance".to_owned()))]);
+    assert_eq!(flaps, [(12, None)]);
 }
 
 #[test]
