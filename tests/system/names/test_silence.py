@@ -94,7 +94,8 @@ def stopped_restarted_and_reloaded_proxies_are_no_problem(cluster):
     entrances = {node: start_proxies(node).values() for node in cluster.nodes}
 
     for entrance, how in zip(entrances[stopped], [signal.SIGTERM, signal.SIGHUP], strict=True):
-        assert entrance.process.stop(how) == 0
+        # After SIGHUP, a supervisor must restart the proxy.
+        assert entrance.process.stop(how) == int(how == signal.SIGHUP)
     for entrance in entrances[restarted]:
         for how in signal.SIGTERM, signal.SIGKILL:
             entrance.proxy.process.stop(how)

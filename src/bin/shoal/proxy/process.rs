@@ -13,10 +13,12 @@ use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use shoal::host::os::ignored_signals;
 use shoal_types::api::ProxyPhase;
+use std::cell::Cell;
 use std::io;
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
 use std::pin::pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -29,23 +31,25 @@ pub(super) const STOP_WAIT_MAX: Duration = Duration::from_secs(5);
 pub(super) struct StopSignals {
     signals: mpsc::UnboundedReceiver<Signal>,
     wait: Duration,
+    has_hung_up: Rc<Cell<bool>>,
 }
 
 impl StopSignals {
     fn install() -> io::Result<Self> {
         let mut numbers = vec![Signal::SIGINT, Signal::SIGTERM];
-        // Closing its terminal stops a proxy in good order, unless it runs under `nohup`.
-        if !ignored_signals(Pid::this()).contains(&(Signal::SIGHUP as i32)) {
+        // Closing its terminal stops a proxy in good order. Under `nohup`, and as a container's first process, SIGHUP does nothing.
+        if std::process::id() != 1 && !ignored_signals(Pid::this()).contains(&(Signal::SIGHUP as i32)) {
             numbers.push(Signal::SIGHUP);
         }
-        Ok(Self { signals: signals_of(&numbers)?, wait: STOP_WAIT_MAX })
+        Ok(Self { signals: signals_of(&numbers)?, wait: STOP_WAIT_MAX, has_hung_up: Rc::default() })
     }
 
     pub(super) async fn next(&mut self) -> Duration {
+        let signal = self.signals.recv().await;
+        self.has_hung_up.update(|has| has || signal == Some(Signal::SIGHUP));
         // An operator at a terminal does not want to wait, nor does one who repeats the signal.
-        let is_term = self.signals.recv().await == Some(Signal::SIGTERM);
         let wait = std::mem::take(&mut self.wait);
-        if is_term { wait } else { Duration::ZERO }
+        if signal == Some(Signal::SIGTERM) { wait } else { Duration::ZERO }
     }
 }
 
@@ -115,6 +119,7 @@ impl ProxyProcess {
         on_start: impl FnOnce(),
     ) -> io::Result<()> {
         let stops = StopSignals::install()?;
+        let has_hung_up = Rc::clone(&stops.has_hung_up);
         let work = async {
             work.await?;
             services.finish_errands().await;
@@ -141,6 +146,11 @@ impl ProxyProcess {
             .report_end(if is_leader && result.is_ok() { ProxyPhase::Stopped } else { ProxyPhase::Ended })
             .await;
         services.log.flush().await;
+        if is_leader && has_hung_up.get() {
+            // A supervisor that restarts only after a failure would take status 0 for a wanted stop.
+            return result
+                .and(Err(io::Error::other("SIGHUP has stopped the proxy; to reload it, send SIGUSR2")));
+        }
         result
     }
 }

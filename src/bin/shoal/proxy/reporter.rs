@@ -1,11 +1,12 @@
 //! Tells the agent that this process lives, and what its forwarders have counted.
 //!
 //! It runs on the main thread, and only asks the forwarders for copies, so a slow agent delays no byte. A report has only the services
-//! that have changed. An agent that knows no reports gets none until it restarts, because its doctor would warn of repeated ones.
+//! that have changed. An agent that knows no reports gets none, because its doctor would warn of them.
 
 use super::services::ProxyServices;
 use super::tally::ServiceTally;
 use nix::unistd::{Uid, User};
+use serde::de::IgnoredAny;
 use shoal::client::{Client, Error};
 use shoal_types::api::{ProxyPhase, ProxyReport, ProxyServiceReport};
 use std::collections::{BTreeMap, BTreeSet};
@@ -87,13 +88,11 @@ pub(super) struct ProxyReporter<'a> {
     /// What the last report that the agent took has said, apart from its services.
     accepted: Option<(Instant, serde_json::Value)>,
     user_names: BTreeMap<u32, String>,
-    /// The generation of an agent that knows no reports.
-    rejected_by: Option<u64>,
 }
 
 impl<'a> ProxyReporter<'a> {
     pub(super) const fn new(services: &'a ProxyServices, identity: ProxyIdentity, run: u64) -> Self {
-        Self { services, identity, run, accepted: None, user_names: BTreeMap::new(), rejected_by: None }
+        Self { services, identity, run, accepted: None, user_names: BTreeMap::new() }
     }
 
     pub(super) async fn report_regularly(&mut self) -> std::convert::Infallible {
@@ -110,12 +109,9 @@ impl<'a> ProxyReporter<'a> {
 
     /// Cancelling this loses nothing, because a service counts as sent only once the agent has responded.
     async fn report(&mut self, phase: ProxyPhase) {
-        if self.rejected_by.is_some()
-            && self.generation().await.is_none_or(|now| Some(now) == self.rejected_by)
-        {
+        if self.accepted.is_none() && self.is_unsupported().await {
             return;
         }
-        self.rejected_by = None;
         self.services.collect_tallies().await;
         self.find_users().await;
         loop {
@@ -144,21 +140,21 @@ impl<'a> ProxyReporter<'a> {
                     self.accepted = Some((Instant::now(), head));
                     self.services.tallies.borrow_mut().sent.extend(numbers);
                 }
-                Err(Error::Api { status: 409, .. }) if !report.is_first => {
+                Err(Error::Api { status: status @ (404 | 409), .. }) if !report.is_first => {
                     self.accepted = None;
                     self.services.tallies.borrow_mut().sent.clear();
-                }
-                Err(Error::Api { status: 404, .. }) => {
-                    self.rejected_by = self.generation().await;
-                    return;
+                    if status == 404 {
+                        return;
+                    }
                 }
                 Err(_) => return,
             }
         }
     }
 
-    async fn generation(&self) -> Option<u64> {
-        self.identity.client.status().await.ok()?.generation
+    async fn is_unsupported(&self) -> bool {
+        let listing = self.identity.client.get_with_index::<IgnoredAny>("/v1/shoal/proxies").await;
+        matches!(listing, Err(Error::Api { status: 404, .. }))
     }
 
     /// Users may come from a directory server, so one that does not respond gets a number, and is not asked again.
