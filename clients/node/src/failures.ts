@@ -14,8 +14,6 @@ export type FailureKind = "unsent" | "unanswered" | "unrelated";
 interface ErrorFields {
   name?: unknown;
   code?: unknown;
-  sqlState?: unknown;
-  errno?: unknown;
   message?: unknown;
   details?: unknown;
   syscall?: unknown;
@@ -25,15 +23,14 @@ interface ErrorFields {
 }
 
 const CAUSES_MAX = 10;
-/** The server closes the connection, but the request is at fault. */
-const MYSQL_PACKET_TOO_LARGE = 1153;
 /** Families of error codes, and then the names and messages of errors that have no code. */
 const BROKEN_CONNECTIONS = [
   /^(ECONN[A-Z]+|EPIPE|ETIMEDOUT|E(HOST|NET)(UNREACH|DOWN)|ENOTFOUND|EAI_AGAIN|ERR_STREAM_PREMATURE_CLOSE)$/,
   /^(UND_ERR_(SOCKET|\w+_TIMEOUT|RES_CONTENT_LENGTH_MISMATCH)|HPE_INVALID_EOF_STATE|ERR_HTTP_CONTENT_LENGTH_MISMATCH)$/,
   /^ERR_HTTP2_(ERROR|(STREAM|SESSION)_ERROR|STREAM_CANCEL|(GOAWAY|INVALID)_SESSION)$/,
-  // Postgres and MySQL, and then postgres.js and MongoDB.
+  // Postgres and MySQL, and then mariadb, postgres.js and MongoDB. mariadb's SQL states also cover the caller's own mistakes.
   /^(08\w{3}|57P0[1-3]|PROTOCOL_CONNECTION_LOST)$/,
+  /^ER_(SOCKET(_UNEXPECTED_CLOSE|_TIMEOUT)?|CONNECTION_TIMEOUT|CMD_CONNECTION_CLOSED|SERVER_SHUTDOWN)$/,
   /^(CONNECTION_CLOSED|CONNECT_TIMEOUT|MongoNetwork(Timeout)?Error|MongoPoolClearedError|PoolClearedOnNetworkError)$/,
   /^(HTTPParserError|MaxRetriesPerRequestError|HTTP\/2: .*)$/,
   /^(Connection terminated unexpectedly|Connection is closed\.|Socket closed unexpectedly|stream has been aborted)$/,
@@ -52,13 +49,11 @@ function causesOf(error: unknown): ErrorFields[] {
   return causes;
 }
 
-function isBrokenConnection({ name, code, sqlState, errno, message, details }: ErrorFields): boolean {
+function isBrokenConnection({ name, code, message, details }: ErrorFields): boolean {
   // Other libraries have numeric codes too.
   if (typeof code === "number" && (typeof details === "string" || name === "ConnectError")) {
     return code === GRPC_UNAVAILABLE || GRPC_TRANSPORT_DETAILS.test(String(details));
   }
-  // mariadb. The other states of its class 08 mean a wrong configuration, such as an untrusted certificate.
-  if (sqlState === "08S01") return errno !== MYSQL_PACKET_TOO_LARGE;
   return [code, name, message].some((text) => typeof text === "string" && BROKEN_CONNECTIONS.some((known) => known.test(text)));
 }
 

@@ -38,7 +38,7 @@ test("each try follows the manual's rule", async (t) => {
       withCode(undefined, { name: "MongoNetworkError" }),
       withCode("ECONNREFUSED", { syscall: "connect", message: "at 10.0.0.1:80" }),
     ],
-    unrelated: () => [null, "text", cyclic, withCode(14), withCode("ER_SELF_SIGNED", { sqlState: "08000" }), withCode("ER_NET_PACKET_TOO_LARGE", { sqlState: "08S01", errno: 1153 }), withCode(4, { details: "the database is slow" }), new NoAgentError("", { cause: withCode("EPIPE") })],
+    unrelated: () => [null, "text", cyclic, withCode(14), withCode("ER_SELF_SIGNED", { sqlState: "08000" }), withCode("ER_NET_PACKET_TOO_LARGE", { sqlState: "08S01", errno: 1153 }), withCode("ER_SERVER_SSL_DISABLED", { sqlState: "08S01" }), withCode(4, { details: "the database is slow" }), new NoAgentError("", { cause: withCode("EPIPE") })],
   };
   for (let seed = 0; seed < 100; seed++) {
     const draw = seeded(seed);

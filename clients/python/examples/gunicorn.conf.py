@@ -1,7 +1,5 @@
 """Registers a gunicorn server as `web` for as long as one of its workers has loaded the application."""
 
-import contextlib
-import threading
 from typing import Any
 
 import shoal
@@ -10,15 +8,6 @@ import shoal
 def post_worker_init(worker: Any) -> None:
     """Hold the instance. All workers share it, so replacing one of them does not interrupt it."""
     worker.registration = shoal.register("web", port=worker.sockets[0].getsockname()[1])
-
-
-def on_reload(server: Any) -> None:
-    """Hold the instance while new workers may take to start, because gunicorn stops the old ones at once."""
-    with contextlib.suppress(shoal.Error):  # An error here would end the master.
-        registration = shoal.register("web", port=server.LISTENERS[0].getsockname()[1])
-        timer = threading.Timer(server.cfg.timeout, registration.close)
-        timer.daemon = True
-        timer.start()
 
 
 def worker_exit(_server: object, worker: Any) -> None:

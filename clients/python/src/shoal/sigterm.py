@@ -60,7 +60,7 @@ def add_withdrawal(withdraw: Withdrawal) -> None:
     """Call this function on SIGTERM. Only the main thread can install the handler, which then serves all threads."""
     _withdrawals.add(withdraw)
     current = signal.getsignal(signal.SIGTERM)
-    with suppress(ValueError, ImportError):  # This is not the main thread, or this Python has no ctypes.
+    with suppress(ValueError, ImportError, OSError):  # This is not the main thread, or ctypes cannot be used.
         if current is signal.SIG_DFL and not _is_handled_natively():
             signal.signal(signal.SIGTERM, _SigtermHandler(None))
         elif callable(current) and not isinstance(current, _SigtermHandler):
