@@ -159,5 +159,13 @@ mod tests {
             prop_assume!(!password.contains("$PATH") && !password.contains("$HOME"));
             prop_assert_eq!(&expand(&[("A", &password)]).unwrap()["A"], &password);
         }
+
+        #[test]
+        fn any_text_is_expanded_or_refused_by_name(texts in prop::array::uniform2("(\\$|\\$\\{|\\}|A|B|PATH|SANDBOX_|:-|1|é){0,10}")) {
+            match expand(&[("A", &texts[0]), ("B", &texts[1])]) {
+                Ok(added) => prop_assert!(texts[0].contains('$') || added["A"] == texts[0]),
+                Err(error) => prop_assert!(["env A", "env B"].contains(&error.to_string().as_str())),
+            }
+        }
     }
 }

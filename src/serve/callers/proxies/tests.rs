@@ -3,6 +3,7 @@ use crate::core::callers::ServiceHash;
 use crate::serve::callers::CallerSource;
 use crate::view::Exposition;
 use proptest::prelude::*;
+use serde_json::json;
 use shoal_types::api::{
     ConnectionCounts, ProxyPeerReport, ProxyPhase, ProxyReport, ProxyServiceReport, RESET_CAUSES,
 };
@@ -181,5 +182,50 @@ proptest! {
                 prop_assert!(metrics(&records).contains(&counter));
             }
         }
+    }
+}
+
+/// A report with few different names, so that reports meet, and with extreme numbers.
+fn any_report() -> impl Strategy<Value = serde_json::Value> {
+    let number = || prop::sample::select(&[0, 1, 2, u64::MAX - 1, u64::MAX]);
+    let text = || prop_oneof!["(web|WEB|db|)", "[\"\\\\\n{}é]{1,3}", "é{300}"];
+    let instance = (text(), prop::array::uniform4(number())).prop_map(|(text, [open, opened, resets, at])| {
+        let counts = json!({"open": open, "opened": opened, "failed_attempts": resets, "server_resets": resets,
+            "proxy_resets": {"silent": resets, &text: 1}, "last_error_unix_ms": at});
+        json!({"address": text, "node": text, "id": text, "users": [text], "counts": counts})
+    });
+    let service = (text(), text(), prop::option::of(text()), number(), prop::collection::vec(instance, 0..3))
+        .prop_map(|(label, service, refusal, ms, instances)| {
+            json!({"label": label, "service": service, "cluster": refusal, "is_registered": ms > 0, "refusal": refusal,
+                "refusing_ms": ms, "instances": instances})
+        });
+    let listen = prop::sample::select(&["names", "127.0.0.1:1", "\n"]);
+    let phase = prop::sample::select(&["serving", "retired", "ended", "stopped"]);
+    (listen, phase, prop::array::uniform3(0..2_u8), text(), prop::collection::vec(service, 0..3)).prop_map(
+        |(listen, phase, [run, process, first], text, services)| {
+            json!({"listen": listen, "phase": phase, "run": run, "process": process, "is_first": first > 0,
+                "version": text, "problems": [text], "asked_in_vain": [text], "services": services})
+        },
+    )
+}
+
+proptest! {
+    #![proptest_config(shoal_testkit::cases(320))]
+
+    #[test]
+    fn any_reports_give_valid_metrics_and_are_forgotten(steps in prop::collection::vec((any_report(), 0..7_u32, any::<u64>()), 1..8)) {
+        let mut records = ProxyRecords::new(None);
+        for (body, reviews, unix_ms) in steps {
+            records.handle_report(user(1), serde_json::from_value(body).unwrap(), unix_ms).ok();
+            wait(&mut records, reviews);
+
+            prop_assert!(records.proxies().len() <= 4);
+            for row in records.connections(ServiceHash::of("web"), unix_ms).values() {
+                prop_assert!(crate::wire::codec::encode(row).len() <= 950);
+            }
+            let text = metrics(&records);
+            prop_assert!(text.lines().all(|line| line.starts_with("shoal_") || line.starts_with("# ")), "{}", text);
+        }
+        prop_assert!(!wait(&mut records, FORGOTTEN_FROM_REVIEWS + 1));
     }
 }

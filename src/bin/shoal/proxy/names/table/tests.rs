@@ -127,3 +127,22 @@ proptest! {
         }
     }
 }
+
+proptest! {
+    #![proptest_config(shoal_testkit::cases(640))]
+
+    #[test]
+    fn any_file_gives_a_table_that_reads_back_the_same(
+        text in "((10\\.24[45]\\.[07]\\.[0-3]|shoal-names|\\PC{0,3})[ \t](1|(a|B|_a|é|-|#|port|dc)\\.virtual(\\.[a-b])?|\\PC{0,3}) (dns|hosts|x)? (web|-|\\PC{0,3})\r?\n){0,8}",
+    ) {
+        let table = || table_in(Path::new("/unused"));
+        let Ok(entries) = table().merged_with(&text) else {
+            prop_assert!(text.contains(HEADER));
+            return Ok(());
+        };
+
+        let mut reader = table();
+        prop_assert_eq!(&reader.merged_with(&reader.text_of(&entries)).unwrap(), &entries);
+        prop_assert_eq!((reader.notes.len(), entries.addresses.len()), (0, entries.by_name.len()));
+    }
+}
