@@ -53,6 +53,12 @@ fn flap_of(event: &HistoryEvent) -> Option<(FlapKind, bool)> {
         }
         Name::ServiceUnavailable => (FlapKind::Availability, true),
         Name::ServiceAvailable => (FlapKind::Availability, false),
+        // An outage goes on, so the same recovery ends it.
+        Name::ServiceHealth
+            if event.previous != "conflict" && matches!(&*event.status, "unavailable" | "vanished") =>
+        {
+            (FlapKind::Availability, true)
+        }
         Name::ServiceHealth => (FlapKind::ServiceHealth, event.status != "healthy"),
         _ => return None,
     })

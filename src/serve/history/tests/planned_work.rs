@@ -210,7 +210,7 @@ fn drained_standby_does_not_explain_the_loss_of_a_primary() {
 #[test]
 fn drain_of_one_instance_does_not_explain_the_end_of_the_other() {
     let mut bench = shop(false);
-    bench.register("n2", "db-2", "db");
+    bench.register("n2", "db", "db-2");
     drain(&mut bench);
     bench.record();
     let since_ms = bench.now_ms;
@@ -221,6 +221,25 @@ fn drain_of_one_instance_does_not_explain_the_end_of_the_other() {
     bench.record();
 
     assert_eq!(problems_since(&bench, since_ms), ["db is on a standby", "web is unavailable"]);
+}
+
+#[test]
+fn outages_that_outlast_their_drains_fold_into_one_problem() {
+    let mut bench = shop(false);
+    let since_ms = bench.now_ms;
+    for _ in 0..3 {
+        drain(&mut bench);
+        set_checks(&mut bench, CheckStatus::Critical);
+        end_drain(&mut bench);
+        set_checks(&mut bench, CheckStatus::Passing);
+    }
+
+    let lines = fold_events(bench.events(Some("wiki"))).into_iter();
+    let lines = lines.filter(|line| line.event.starts_with("service-") && line.at_unix_ms >= since_ms);
+    assert_eq!(
+        Vec::from_iter(lines.map(|line| (line.status, line.reason))),
+        [(Some("healthy".to_owned()), None)]
+    );
 }
 
 #[test]
