@@ -15,7 +15,7 @@ class Site:
     """The database at the manual's address, and two application hosts."""
 
     def __init__(self, sandbox):
-        programs.debian("mariadbd:mariadb-server-core", "mariadb-install-db:mariadb-server", "mysql:mariadb-client")
+        programs.debian("mariadbd:mariadb-server-core", "mysql:mariadb-client")
         network = Network(sandbox)
         self.db, *self.clients = self.hosts = [network.host(f"host-{n}", n) for n in (20, 21, 22)]
         # MariaDB counts errors only for addresses whose reverse lookup has an answer.

@@ -203,7 +203,7 @@ def log_in(proxy):
 @pytest.mark.release
 @pytest.mark.parametrize("fault", ["cut", "reboot"])
 def test_200_reset_mariadb_sessions_block_no_host(sandbox, cluster, fault):
-    programs.debian("mariadbd:mariadb-server-core", "mariadb-install-db:mariadb-server", "mysql:mariadb-client")
+    programs.debian("mariadbd:mariadb-server-core", "mysql:mariadb-client")
     app, a, b = cluster.nodes
     # MariaDB counts errors only for addresses whose reverse lookup has an answer.
     names = sandbox.home / "hosts"

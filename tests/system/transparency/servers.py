@@ -340,7 +340,7 @@ SERVERS = [
     ),
     Server(
         "mariadb",
-        debian("mariadbd:mariadb-server-core", "mariadb-install-db:mariadb-server"),
+        debian("mariadbd:mariadb-server-core", "my_print_defaults:mariadb-client-core"),
         f"mariadbd {MARIADB_FLAGS} --bind-address=127.0.0.1 --port={PORT} --socket={{home}}/db.sock",
         prepare=f"mariadb-install-db {MARIADB_FLAGS} --skip-test-db",
         exchange=Exchange(b"", rb".*MariaDB"),
