@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures what one bad host costs each kind of caller, and prints the tables for docs/internals/results.md.
+"""Measures what one bad host costs each kind of caller.
 
 Each fault and run gets a new isolated sandbox with the profile `lan`. All callers run concurrently on one host, and one
 of three instances fails while they send requests. The calm part measures how they spread requests without a fault.

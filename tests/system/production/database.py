@@ -100,7 +100,7 @@ class Incident:
         return float(next(done) - ready_at)
 
     def row(self) -> str:
-        """A row of the table in docs/internals/results.md."""
+        """A row of the table that `-s` prints."""
         strays = f"{self.strays(saw_successor=True)} | {self.strays(saw_successor=False)}"
         return f"| {self.name} | {strays} | {self.conflict_s():.1f} s | {self.resumed_after_s():.2f} s |"
 
@@ -195,7 +195,7 @@ class Pair:
         return clone
 
     def run_incidents(self) -> list[Incident]:
-        """The five incidents of docs/internals/results.md."""
+        """The five incidents of that table."""
         first, second = self.first, self.second
         self.wait_for_writes(first)
         with self.incident("planned switchover", first, second) as incident:

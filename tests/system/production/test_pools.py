@@ -1,6 +1,6 @@
 """Follows docs/integrations/primary.md for `shoal proxy` and PgBouncer, and looks where the rows were written.
 
-`-s` prints the rows for docs/internals/results.md. Each test leaves db-1 as the primary, and db-2 as its standby.
+`-s` prints the times. Each test leaves db-1 as the primary, and db-2 as its standby.
 """
 
 import time

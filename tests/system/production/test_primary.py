@@ -1,6 +1,6 @@
 """Follows docs/integrations/primary.md word for word with real Postgres, and counts the writes to an old primary.
 
-`-s` prints the rows for docs/internals/results.md.
+`-s` prints the counts and times.
 """
 
 import json
