@@ -235,7 +235,9 @@ fn outages_that_outlast_their_drains_fold_into_one_problem() {
     }
 
     let lines = fold_events(bench.events(Some("wiki"))).into_iter();
-    let lines = lines.filter(|line| line.event.starts_with("service-") && line.at_unix_ms >= since_ms);
+    let lines = lines.filter(|line| {
+        line.event.starts_with("service-") && line.until_unix_ms.unwrap_or(line.at_unix_ms) >= since_ms
+    });
     assert_eq!(
         Vec::from_iter(lines.map(|line| (line.status, line.reason))),
         [(Some("healthy".to_owned()), None)]
