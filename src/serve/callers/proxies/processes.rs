@@ -49,6 +49,18 @@ impl ReportedProcess {
         from.take_while(move |((own, _), _)| *own == service).map(|(_, known)| &known.report)
     }
 
+    /// The reports that queue up while an agent is paused are handled in any order, and a process's totals never fall.
+    pub(super) fn has_later_counts(&self, service: &ProxyServiceReport) -> bool {
+        let events = |report: &ProxyServiceReport| {
+            let total = total_of(report);
+            let counts = [total.opened, total.failed_attempts, total.server_resets];
+            counts.into_iter().chain(total.proxy_resets.into_values()).fold(0, u64::saturating_add)
+        };
+        let label = &service.label;
+        let known = self.labels.get(label).and_then(|hash| self.services.get(&(*hash, label.clone())));
+        known.is_some_and(|known| events(&known.report) > events(service))
+    }
+
     pub(super) fn rows(&self) -> usize {
         self.services.values().map(|known| rows_of(&known.report)).sum()
     }

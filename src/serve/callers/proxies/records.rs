@@ -127,6 +127,9 @@ impl ProxyRecords {
         if known.is_none() && !report.is_first {
             return Err(ReportRefusal::UnknownProcess);
         }
+        if let Some(known) = known.filter(|_| !report.is_first) {
+            report.services.retain(|service| !known.has_later_counts(service));
+        }
         let old_rows = |service: &ProxyServiceReport| {
             let (known, label) = (known?, &service.label);
             Some(rows_of(&known.services.get(&(*known.labels.get(label)?, label.clone()))?.report))

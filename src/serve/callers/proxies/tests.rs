@@ -185,6 +185,23 @@ proptest! {
     }
 }
 
+proptest! {
+    #[test]
+    fn reports_in_any_order_count_each_connection_once(totals in Just(Vec::from_iter(1..=6_u64)).prop_shuffle()) {
+        let mut records = ProxyRecords::new(None);
+        records.handle_report(user(1), report(1, 1, ProxyPhase::Serving, 0), 0).unwrap();
+
+        for opened in totals {
+            let later = ProxyReport { is_first: false, ..report(1, 1, ProxyPhase::Serving, opened) };
+            records.handle_report(user(1), later, 0).unwrap();
+        }
+
+        let counter = "shoal_proxy_connections_total{service=\"web\"} 6\n";
+        prop_assert!(metrics(&records).contains(counter));
+        prop_assert_eq!(records.connections(ServiceHash::of("web"), 0).values().next().unwrap().opened, 6);
+    }
+}
+
 /// A report with few different names, so that reports meet, and with extreme numbers.
 fn any_report() -> impl Strategy<Value = serde_json::Value> {
     let number = || prop::sample::select(&[0, 1, 2, u64::MAX - 1, u64::MAX]);
