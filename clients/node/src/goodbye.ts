@@ -10,17 +10,12 @@ import type { AgentConnection, AgentRequest, AgentTransport } from "./transport.
 /** A process that ends within this time after a restart of the agent may have no connection yet. */
 const RECONNECT_PAUSE_MS = 50;
 const CHILD_WAIT_MS_MAX = 2000;
-/** Each child blocks the program, so the other registrations do not try an agent again that one has just missed. */
-const CHILD_PAUSE_MS = 1000;
 /** Sends the request in its input, and fails unless the agent confirms it. */
 const CHILD = `
   const { to, request } = JSON.parse(process.getBuiltinModule("node:fs").readFileSync(0));
   const socket = process.getBuiltinModule("node:net").connect(to);
   process.exitCode = 1;
   socket.once("data", (response) => process.exit(Number(!String(response).startsWith("HTTP/1.1 200")))).write(request);`;
-
-/** When a child may next try each agent. */
-const nextChildAt = new Map<string, number>();
 
 /** Call `open` with the first claim, and `close` once the holder is released. */
 export class GoodbyeConnection {
@@ -63,17 +58,18 @@ export class GoodbyeConnection {
 
   /**
    * The last resort of an exiting process whose connection has ended, as when the agent has restarted during synchronous work. Only
-   * another process can still connect. Returns whether the agent has confirmed the release.
+   * another process can still connect. Returns whether the agent has confirmed the release. Each child blocks the program, so
+   * `missed` collects the agents that need no further try in this round of releases.
    */
-  sendFromChild(): boolean {
+  sendFromChild(missed: Set<string>): boolean {
     const agent = JSON.stringify(this.#to);
-    if (!this.#to || performance.now() < (nextChildAt.get(agent) ?? 0) || process.getBuiltinModule("node:sea").isSea()) return false;
+    if (!this.#to || missed.has(agent) || process.getBuiltinModule("node:sea").isSea()) return false;
     const input = JSON.stringify({ to: this.#to, request: this.#request });
     // The program's NODE_OPTIONS would load its instrumentation again, and its directory may have been deleted.
     const env = { ...process.env, NODE_OPTIONS: "", ELECTRON_RUN_AS_NODE: "1" };
     try {
       const { status } = spawnSync(process.execPath, ["-e", CHILD], { input, env, cwd: "/", timeout: CHILD_WAIT_MS_MAX });
-      if (status !== 0) nextChildAt.set(agent, performance.now() + CHILD_PAUSE_MS);
+      if (status !== 0) missed.add(agent);
       return status === 0;
     } catch {
       // The permission model forbids child processes.

@@ -50,9 +50,9 @@ export class Registration implements AsyncDisposable {
     this.#atShutdown = {
       id,
       close: () => this.close(),
-      releaseNow: (isExiting) => {
+      releaseNow: (isExiting, missedAgents) => {
         if (this.#goodbye.send()) this.#hasWrittenRelease = true;
-        this.#hasWrittenRelease ||= this.#goodbye.sendFromChild();
+        this.#hasWrittenRelease ||= this.#goodbye.sendFromChild(missedAgents);
         if (isExiting && !this.#hasWrittenRelease) this.#noteFailedRelease("there is no connection to the agent");
       },
     };

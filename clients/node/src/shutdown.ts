@@ -8,7 +8,7 @@ export interface OpenRegistration {
   readonly id: string;
   close(): Promise<void>;
   /** Writes its release without waiting for the response. If that is impossible in a process that `isExiting`, it warns. */
-  releaseNow(isExiting: boolean): void;
+  releaseNow(isExiting: boolean, missedAgents: Set<string>): void;
 }
 
 const SIGNALS = ["SIGTERM", "SIGINT"] as const;
@@ -17,7 +17,7 @@ const open = new Set<OpenRegistration>();
 
 export function closeAtShutdown(registration: OpenRegistration): void {
   open.add(registration);
-  if (open.size === 1) process.on("exit", releaseAll);
+  if (open.size === 1) process.on("exit", releaseAtExit);
   for (const signal of SIGNALS) {
     // Libraries such as signal-exit act only if theirs is the last listener, so ours runs first and removes itself.
     if (!process.listeners(signal).includes(closeAll)) process.prependListener(signal, closeAll);
@@ -26,7 +26,7 @@ export function closeAtShutdown(registration: OpenRegistration): void {
 
 export function noteClosed(registration: OpenRegistration): void {
   if (!open.delete(registration) || open.size) return;
-  process.off("exit", releaseAll);
+  process.off("exit", releaseAtExit);
   for (const signal of SIGNALS) process.off(signal, closeAll);
 }
 
@@ -41,7 +41,7 @@ function closeAll(signal: NodeJS.Signals): void {
   if (hasHandler) {
     // The handler may raise the signal again, which kills the process without an `exit` event. A drain would not do, because the
     // agent lists an instance that is never released for an hour.
-    for (const registration of open) registration.releaseNow(false);
+    releaseAll(false);
   } else {
     // Ctrl-C reaches the child of `npm start` or `node --watch` twice. Without any listener, the repetition would kill the process.
     const ignore = (): void => {};
@@ -51,6 +51,11 @@ function closeAll(signal: NodeJS.Signals): void {
   process.off(signal, closeAll);
 }
 
-function releaseAll(): void {
-  for (const registration of open) registration.releaseNow(true);
+function releaseAtExit(): void {
+  releaseAll(true);
+}
+
+function releaseAll(isExiting: boolean): void {
+  const missedAgents = new Set<string>();
+  for (const registration of open) registration.releaseNow(isExiting, missedAgents);
 }

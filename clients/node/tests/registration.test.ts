@@ -272,12 +272,13 @@ test("an exit releases the instance after an outage of the agent, and warns duri
   assert.match(early.output(), /cannot deregister early/);
 });
 
-test("without an agent, one child process tries for all registrations", async (t) => {
+test("without an agent, one child process tries for all registrations, and another at the exit", async (t) => {
   const { host } = await startHost(t);
   const after = `for (let port = 1; port <= 5; port++) await register("many", port);
     let children = 0;
     process.getBuiltinModule("node:child_process").spawnSync = () => ({ status: ++children });
     process.getBuiltinModule("node:module").syncBuiltinESMExports();
+    process.on("exit", () => console.log("in all:", children));
     process.on("SIGTERM", () => console.log("children:", children) ?? process.exit())`;
   const program = await startProgram(t, host, { after });
   await host.killAgent();
@@ -286,6 +287,7 @@ test("without an agent, one child process tries for all registrations", async (t
 
   await program.ended;
   assert.match(program.output(), /^children: 1$/m);
+  assert.match(program.output(), /^in all: 2$/m);
 });
 
 test("an exit releases the instance although the agent has restarted during synchronous work", async (t) => {
